@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let builder = || {
         let builder = tonic_prost_build::configure().bytes(".").build_transport(true);
         let builder = builder.type_attribute(".trireme.multiplex", "#[non_exhaustive]");
+        let builder = builder.message_attribute(".trireme.writes", "#[non_exhaustive]");
         let builder = builder.message_attribute(".trireme.agent", "#[non_exhaustive]");
         builder.message_attribute(".trireme.spans", "#[non_exhaustive]")
     };

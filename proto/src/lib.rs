@@ -27,6 +27,20 @@ pub mod etcdserverpb {
 
 /// Packages that the etcd modules refer to by path.
 pub mod trireme {
+    use crate::resources;
+
+    /// The stream of a component's writes to an API server.
+    pub mod writes {
+        /// Version 1.
+        pub mod v1 {
+            tonic::include_proto!("trireme.writes.v1");
+
+            /// The most writes of one stream that may lack their outcome. A further one ends the stream.
+            pub const MAX_WRITES_IN_FLIGHT: usize = 128;
+            /// The maximum size of a [`Write`]. A larger one would delay the others, and must be a unary call.
+            pub const MAX_WRITE_BYTES: usize = 32 << 10;
+        }
+    }
     /// The API of a machine's agent.
     pub mod agent {
         /// Version 1.

@@ -65,6 +65,12 @@ pub(crate) struct FakeServer {
     pub(crate) watches_blocked: watch::Sender<bool>,
     /// The delay of every other REST GET.
     pub(crate) get_delay: watch::Sender<Duration>,
+    /// Whether there is a stream of writes, which earlier releases lack.
+    pub(crate) has_write_stream: watch::Sender<bool>,
+    /// Blocks the writes on such streams while true.
+    pub(crate) writes_blocked: watch::Sender<bool>,
+    /// For each message on them, whether it was a write and not a cancellation.
+    pub(crate) streamed: watch::Sender<Vec<bool>>,
 }
 
 impl Default for FakeServer {
@@ -76,6 +82,9 @@ impl Default for FakeServer {
             paused_resource: watch::Sender::new(None),
             lists_blocked: watch::Sender::new(false),
             watches_blocked: watch::Sender::new(false),
+            has_write_stream: watch::Sender::new(true),
+            writes_blocked: watch::Sender::new(false),
+            streamed: watch::Sender::default(),
             get_delay: watch::Sender::new(Duration::ZERO),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
-use futures::Stream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -13,13 +13,17 @@ use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer};
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::Request as Command;
+use trireme_proto::trireme::writes::v1::writes_server::{Writes, WritesServer};
+use trireme_proto::trireme::writes::v1::{Outcome, Write};
 
 use crate::fake::{ApiRequest, FakeServer, ShardFilter, revision_of};
 
 pub(crate) async fn serve(fake: FakeServer) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = tonic::transport::Server::builder().add_service(ResourcesServer::new(Service(fake)));
+    let server = tonic::transport::Server::builder()
+        .add_service(WritesServer::new(Service(fake.clone())))
+        .add_service(ResourcesServer::new(Service(fake)));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     address
 }
@@ -62,6 +66,39 @@ fn cause(trace: &str) -> Option<proto::Cause> {
         intent_unix_nanos: nanos,
         inferred: false,
     })
+}
+
+#[tonic::async_trait]
+impl Writes for Service {
+    type SubmitStream = ResponseStream<Outcome>;
+
+    async fn submit(&self, call: Request<Streaming<Write>>) -> Result<Response<Self::SubmitStream>, Status> {
+        if !*self.0.has_write_stream.borrow() {
+            return Err(Status::unimplemented(""));
+        }
+        let (metadata, _, writes) = call.into_parts();
+        let fake = self.0.clone();
+        let outcomes = writes.map_ok(move |write| {
+            fake.streamed.send_modify(|streamed| streamed.push(write.request.is_some()));
+            let service = Self(fake.clone());
+            let mut metadata = metadata.clone();
+            metadata.insert("traceparent", write.traceparent.parse().unwrap());
+            async move {
+                let Some(request) = write.request else { return Ok(Outcome::default()) };
+                service.0.writes_blocked.subscribe().wait_for(|blocked| !blocked).await.unwrap();
+                let mut outcome = Outcome::default();
+                outcome.id = write.id;
+                match service.r#do(Request::from_parts(metadata, Default::default(), request)).await {
+                    Ok(answer) => outcome.answer = Some(answer.into_inner()),
+                    Err(status) => outcome.status = status.details().to_vec().into(),
+                }
+                Ok(outcome)
+            }
+        });
+        let mut disconnects = self.0.disconnect.subscribe();
+        let disconnected = async move { disconnects.changed().await.is_ok() };
+        Ok(Response::new(outcomes.try_buffer_unordered(usize::MAX).take_until(disconnected).boxed()))
+    }
 }
 
 #[tonic::async_trait]

@@ -18,6 +18,7 @@ mod terms;
 mod undecodable;
 mod verbs;
 mod workqueue_metrics;
+mod write_stream;
 
 use std::sync::OnceLock;
 

@@ -10,7 +10,7 @@ use trireme_proto::resources::v1::{Fence, Request, WatchEvent, WatchRequest};
 
 use crate::harness::{Cluster, TIMEOUT};
 
-fn config_map_request(verb: &str, name: &str) -> Request {
+pub(crate) fn config_map_request(verb: &str, name: &str) -> Request {
     Request {
         verb: verb.to_owned(),
         version: "v1".to_owned(),

@@ -408,6 +408,13 @@ impl Cluster {
 
     /// Like `grpc_client`, for when the endpoint may not be listening yet.
     pub(crate) async fn try_grpc_client(&self, identity: &str) -> Result<GrpcClient, tonic::transport::Error> {
+        self.grpc_channel(identity).await.map(GrpcClient::new)
+    }
+
+    pub(crate) async fn grpc_channel(
+        &self,
+        identity: &str,
+    ) -> Result<tonic::transport::Channel, tonic::transport::Error> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let read = |name: &str| std::fs::read(self.pki_path(name)).unwrap();
         let tls = ClientTlsConfig::new()
@@ -415,7 +422,7 @@ impl Cluster {
             .ca_certificate(Certificate::from_pem(read("ca.crt")))
             .identity(Identity::from_pem(read(&format!("{identity}.crt")), read(&format!("{identity}.key"))));
         let channel = Endpoint::from_shared(url(self.grpc_port)).unwrap().tls_config(tls).unwrap();
-        channel.connect().await.map(GrpcClient::new)
+        channel.connect().await
     }
 }
 

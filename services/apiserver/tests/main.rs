@@ -45,3 +45,4 @@ mod streams;
 mod unstored;
 mod watches;
 mod webhooks;
+mod write_stream;

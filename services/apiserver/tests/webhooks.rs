@@ -34,7 +34,7 @@ async fn add_mutating(cluster: &Cluster, name: &str, client_config: Value, overr
     configure(cluster, "mutatingwebhookconfigurations", name, client_config, overrides).await;
 }
 
-async fn add_validating(cluster: &Cluster, name: &str, client_config: Value, overrides: &Value) {
+pub(crate) async fn add_validating(cluster: &Cluster, name: &str, client_config: Value, overrides: &Value) {
     configure(cluster, "validatingwebhookconfigurations", name, client_config, overrides).await;
 }
 

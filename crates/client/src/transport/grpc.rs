@@ -9,20 +9,19 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use trireme_proto::resources::v1 as proto;
 use trireme_telemetry::TraceParent;
 
-use super::grpc_stub::{Stub, decode_cause};
+use super::grpc_stub::{CALL_TIMEOUT, Stub, decode_cause};
 use super::grpc_watch::Watches;
+use super::grpc_writes::Writes;
 use super::interface::{Item, ListResponse, Request, Response, ResponseFuture, Transport, WatchStream};
 use crate::config::Config;
 use crate::error::Error;
 use crate::token::Bearer;
 
-/// The timeout of a call whose options specify none.
-const CALL_TIMEOUT: Duration = Duration::from_secs(65);
-
 /// The gRPC transport.
 pub(crate) struct Grpc {
     stub: Stub,
     watches: Watches,
+    writes: Writes,
 }
 
 impl std::fmt::Debug for Grpc {
@@ -49,7 +48,21 @@ impl Grpc {
     }
 
     fn from_stub(stub: Stub) -> Self {
-        Self { watches: Watches::start(stub.clone()), stub }
+        Self { watches: Watches::start(stub.clone()), writes: Writes::new(stub.clone()), stub }
+    }
+
+    async fn send(&self, request: &Request, trace: Option<TraceParent>) -> Result<proto::Answer, Error> {
+        if Writes::accepts(request)
+            && let Some(answer) = self.writes.send(to_proto(request)?, trace).await?
+        {
+            return Ok(answer);
+        }
+        // Boxed, to keep the future small for the writes on the stream.
+        let unary = Box::pin(async {
+            let message = self.stub.request(to_proto(request)?, trace, Some(call_timeout(request))).await?;
+            Ok(self.stub.client().r#do(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner())
+        });
+        unary.await
     }
 }
 
@@ -133,8 +146,7 @@ fn call_timeout(request: &Request) -> Duration {
 impl Transport for Grpc {
     fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, Response> {
         Box::pin(async move {
-            let message = self.stub.request(to_proto(request)?, trace, Some(call_timeout(request))).await?;
-            let response = self.stub.client().r#do(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner();
+            let response = self.send(request, trace).await?;
             Ok(Response {
                 body: response.body,
                 revision: response.revision,

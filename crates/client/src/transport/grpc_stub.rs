@@ -11,12 +11,15 @@ use tonic::transport::Channel;
 use trireme_machinery::status::{Reason, Status};
 use trireme_proto::resources::v1 as proto;
 use trireme_proto::resources::v1::resources_client::ResourcesClient;
+use trireme_proto::trireme::writes::v1::writes_client::WritesClient;
 use trireme_service::tls::Reloading;
 use trireme_telemetry::{Cause, Hop, TraceParent};
 
 use crate::error::{Error, error_chain};
 use crate::token::Bearer;
 
+/// The timeout of a call whose options specify none.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 /// The size limit of a response.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
@@ -33,6 +36,10 @@ impl Stub {
         ResourcesClient::new(Channel::clone(&self.channel.get()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub(super) fn writes_client(&self) -> WritesClient<Channel> {
+        WritesClient::new(Channel::clone(&self.channel.get())).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(super) async fn request<T>(

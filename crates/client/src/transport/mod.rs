@@ -3,6 +3,7 @@
 pub(crate) mod grpc;
 mod grpc_stub;
 mod grpc_watch;
+mod grpc_writes;
 mod interface;
 mod json_lines;
 pub(crate) mod rest;

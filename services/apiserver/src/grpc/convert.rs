@@ -13,9 +13,9 @@ use trireme_proto::resources::v1 as api;
 use trireme_service::tls::ConnectInfo;
 use trireme_telemetry::{Hop, TraceParent};
 
-use crate::pipeline::{Engine, ObjectBody, response_object};
+use crate::pipeline::{ApiResponse, Completion, Engine, ObjectBody, response_object};
 use crate::storage::causes;
-use crate::types::{Credentials, Request, RequestInfo, Stored};
+use crate::types::{Body, Credentials, Request, RequestInfo, Stored};
 
 /// The maximum size of a request's options, like that of a REST request's head.
 const MAX_OPTIONS_BYTES: usize = 128 << 10;
@@ -157,8 +157,42 @@ pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
     (!cause.is_empty()).then(|| causes::to_grpc(&cause))
 }
 
+/// The response to a unary request.
+pub(super) fn answer(Completion { context, outcome }: Completion) -> Result<api::Answer, Status> {
+    let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
+    match outcome? {
+        ApiResponse::Object(object) => {
+            (response.body, response.revision, response.cause) = self::object(&object.object);
+            response.revision = response.revision.max(context.written_revision());
+            response.code = u32::from(object.code);
+        }
+        ApiResponse::Status(status) => {
+            response.body = serde_json::to_vec(&*status).unwrap_or_default().into();
+            response.revision = context.written_revision();
+        }
+        ApiResponse::List(list) => {
+            response.revision = list.revision.max(context.written_revision());
+            let body = serde_json::json!({
+                "kind": list.kind.list_kind,
+                "apiVersion": list.kind.api_version(),
+                "metadata": {"resourceVersion": list.revision.to_string()},
+                "items": [],
+            });
+            response.body = body.to_string().into();
+        }
+        ApiResponse::Raw(raw) => {
+            response.code = u32::from(raw.code);
+            if let Body::Full(body) = raw.body {
+                response.body = body;
+            }
+        }
+        ApiResponse::Watch(_) => return Err(Status::bad_request("watches must use the Watch method")),
+    }
+    Ok(response)
+}
+
 /// The body, revision and cause of a response object.
-pub(super) fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
+fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
     match body {
         ObjectBody::Stored(stored) => (body.encode_without_managed_fields(), stored.revision, cause(stored)),
         ObjectBody::Value(value) => {

@@ -8,5 +8,6 @@ mod convert;
 mod selections;
 mod server;
 mod watch;
+mod writes;
 
 pub(crate) use server::Listener;

@@ -1,13 +1,12 @@
 //! The gRPC server.
 
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _};
 use rand::Rng as _;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
@@ -16,16 +15,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 use tower::util::MapRequestLayer;
-use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer};
+use trireme_proto::trireme::writes::v1::writes_server::{Writes, WritesServer};
+use trireme_proto::trireme::writes::v1::{MAX_WRITE_BYTES, Write};
 use trireme_service::tasks;
 use trireme_service::tls;
 
 use super::convert::{self, Caller};
-use super::{body_limit, watch};
-use crate::pipeline::{ApiResponse, Completion, Engine, ListResponse, PANIC_MESSAGE};
-use crate::types::Body;
+use super::{body_limit, watch, writes};
+use crate::pipeline::{ApiResponse, Completion, Engine, ListResponse};
 
 /// The maximum size of a client's message: a body and its options.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
@@ -69,7 +68,9 @@ impl Listener {
         let mut incoming = tls::incoming(self.listener, Some(self.tls));
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..CONNECTION_AGES).map(|_| mpsc::channel(1)).unzip();
         let servers = connection_ages().into_iter().zip(receivers).map(|(max_age, receiver)| {
-            let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
+            let service = Arc::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() });
+            let writes = WritesServer::from_arc(service.clone()).max_decoding_message_size(MAX_WRITE_BYTES);
+            let resources = ResourcesServer::from_arc(service)
                 .max_decoding_message_size(MAX_REQUEST_BYTES)
                 .max_encoding_message_size(usize::MAX);
             let engine = self.engine.clone();
@@ -83,7 +84,8 @@ impl Listener {
                 .initial_stream_window_size(1 << 20)
                 .initial_connection_window_size(4 << 20)
                 .layer(MapRequestLayer::new(move |call| body_limit::limit(&engine, call)))
-                .add_service(service)
+                .add_service(resources)
+                .add_service(writes)
                 .serve_with_incoming_shutdown(ReceiverStream::new(receiver), shutdown.clone().cancelled_owned())
         });
         let distribute = async {
@@ -119,37 +121,8 @@ impl Resources for Service {
     async fn r#do(&self, call: Request<api::Request>) -> Reply<api::Answer> {
         let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
         let _buffer = call.extensions().get::<body_limit::Buffer>().cloned();
-        let Completion { context, outcome } = self.serve(&caller, call.into_inner()).await?;
-        let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
-        match outcome.map_err(|rejection| convert::grpc_status(&rejection))? {
-            ApiResponse::Object(object) => {
-                (response.body, response.revision, response.cause) = convert::object(&object.object);
-                response.revision = response.revision.max(context.written_revision());
-                response.code = u32::from(object.code);
-            }
-            ApiResponse::Status(status) => {
-                response.body = serde_json::to_vec(&*status).unwrap_or_default().into();
-                response.revision = context.written_revision();
-            }
-            ApiResponse::List(list) => {
-                response.revision = list.revision.max(context.written_revision());
-                let body = serde_json::json!({
-                    "kind": list.kind.list_kind,
-                    "apiVersion": list.kind.api_version(),
-                    "metadata": {"resourceVersion": list.revision.to_string()},
-                    "items": [],
-                });
-                response.body = body.to_string().into();
-            }
-            ApiResponse::Raw(raw) => {
-                response.code = u32::from(raw.code);
-                if let Body::Full(body) = raw.body {
-                    response.body = body;
-                }
-            }
-            ApiResponse::Watch(_) => return Err(tonic::Status::invalid_argument("watches must use the Watch method")),
-        }
-        Ok(Response::new(response))
+        let completion = self.serve(&caller, call.into_inner()).await?;
+        convert::answer(completion).map(Response::new).map_err(|rejection| convert::grpc_status(&rejection))
     }
 
     type ListStream = Pin<Box<dyn Stream<Item = Result<api::ListChunk, tonic::Status>> + Send>>;
@@ -181,12 +154,21 @@ impl Resources for Service {
     }
 }
 
+#[tonic::async_trait]
+impl Writes for Service {
+    type SubmitStream = writes::Outcomes;
+
+    async fn submit(&self, call: Request<Streaming<Write>>) -> Reply<Self::SubmitStream> {
+        let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
+        let incoming = call.into_inner().take_until(self.shutdown.clone().cancelled_owned());
+        Ok(Response::new(writes::serve(self.engine.clone(), caller, incoming)))
+    }
+}
+
 impl Service {
     async fn serve(&self, caller: &Caller, message: api::Request) -> Result<Completion, tonic::Status> {
         let request = caller.build_request(message).map_err(|rejection| convert::grpc_status(&rejection))?;
-        let result = AssertUnwindSafe(self.engine.serve(&request)).catch_unwind().await;
-        // The panic's own message is in the log.
-        result.map_err(|_| convert::grpc_status(&Status::internal(PANIC_MESSAGE)))
+        self.engine.serve_catching_panics(&request).await.map_err(|rejection| convert::grpc_status(&rejection))
     }
 }
 

@@ -3,15 +3,17 @@
 //! Every request passes [`Engine::enter`] and ends in [`Engine::finish`]. The entry points differ only in what happens
 //! in between.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{FutureExt as _, TryFutureExt as _};
 use trireme_machinery::status::Status;
 
 use super::ApiResponse;
 use super::engine::Engine;
 use super::limit::Permit;
-use super::stages::Call;
+use super::stages::{Call, PANIC_MESSAGE};
 use crate::types::audit::AuditGuard;
 use crate::types::{Context, Request};
 
@@ -37,6 +39,11 @@ impl Engine {
         let (call, permit) = self.enter(request).await;
         let outcome = call.run(permit, self.execute(&call, request)).await;
         self.respond(call, request, outcome).await
+    }
+
+    /// Like [`Self::serve`], for a task that has other work. The panic's own message is in the log.
+    pub(crate) fn serve_catching_panics(&self, request: &Request) -> impl Future<Output = Result<Completion, Status>> {
+        AssertUnwindSafe(self.serve(request)).catch_unwind().map_err(|_| Status::internal(PANIC_MESSAGE))
     }
 
     /// Serves a request whose body has not been read yet. The body is read only after authorization, and under the
