@@ -41,43 +41,44 @@ const FIELDS: &[Fields] = &[
     ("storage.v1.CSINodeStatus", &["storageHealth"]),
 ];
 
-/// The paths of the disabled fields from the root of a kind.
+/// The paths of the disabled fields from the root of a kind, as a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Disabled {
-    paths: Vec<FieldLocation>,
+    /// A step without further ones names a disabled field.
+    steps: Vec<(Step, Self)>,
 }
 
 impl Disabled {
     /// Finds the disabled fields below a type.
     pub(crate) fn find(schema: &Schema, ty: TypeId) -> Self {
-        Self { paths: field_paths::find(schema, ty, FIELDS) }
+        Self::at_depth(&field_paths::find(schema, ty, FIELDS), 0)
+    }
+
+    /// The tree of paths whose first `depth` steps are equal.
+    fn at_depth(paths: &[FieldLocation], depth: usize) -> Self {
+        let same_step = |a: &FieldLocation, b: &FieldLocation| a.len().min(b.len()) > depth + 1 && a[depth] == b[depth];
+        let branch = |paths: &[FieldLocation]| Some((paths[0].get(depth)?.clone(), Self::at_depth(paths, depth + 1)));
+        Self { steps: paths.chunk_by(same_step).filter_map(branch).collect() }
     }
 
     /// Drops the disabled fields from an object.
-    pub(crate) fn drop_from(&self, obj: &mut Value) {
-        drop_paths(obj, &self.paths, 0);
-    }
-}
-
-/// Drops the fields at `paths`, whose first `depth` steps lead to `value`. Adjacent paths share their lookups.
-fn drop_paths(value: &mut Value, paths: &[FieldLocation], depth: usize) {
-    let same_step = |a: &FieldLocation, b: &FieldLocation| a[depth] == b[depth] && a.len().min(b.len()) > depth + 1;
-    for paths in paths.chunk_by(same_step) {
-        let descend = |value: &mut Value| drop_paths(value, paths, depth + 1);
-        match (&paths[0][depth..], &mut *value) {
-            ([Step::Field(name)], Value::Object(map)) => _ = map.remove(&**name),
-            ([Step::Field(name), ..], Value::Object(map)) => {
-                let Some(value) = map.get_mut(&**name) else { continue };
-                let has_signal = value.get(STOP_SIGNAL).is_some();
-                descend(value);
-                // Also drop a lifecycle that contained only a stop signal.
-                if has_signal && value.as_object().is_some_and(Map::is_empty) {
-                    map.remove(&**name);
+    pub(crate) fn drop_from(&self, value: &mut Value) {
+        for (step, below) in &self.steps {
+            match (step, &mut *value) {
+                (Step::Field(name), Value::Object(map)) if below.steps.is_empty() => _ = map.remove(&**name),
+                (Step::Field(name), Value::Object(map)) => {
+                    let Some(value) = map.get_mut(&**name) else { continue };
+                    let has_signal = &**name == "lifecycle" && value.get(STOP_SIGNAL).is_some();
+                    below.drop_from(value);
+                    // Also drop a lifecycle that contained only a stop signal.
+                    if has_signal && value.as_object().is_some_and(Map::is_empty) {
+                        map.remove(&**name);
+                    }
                 }
+                (Step::Each, Value::Array(list)) => list.iter_mut().for_each(|item| below.drop_from(item)),
+                (Step::Each, Value::Object(map)) => map.values_mut().for_each(|item| below.drop_from(item)),
+                _ => {}
             }
-            ([Step::Each, ..], Value::Array(list)) => list.iter_mut().for_each(descend),
-            ([Step::Each, ..], Value::Object(map)) => map.values_mut().for_each(descend),
-            _ => {}
         }
     }
 }

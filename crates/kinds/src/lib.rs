@@ -68,6 +68,7 @@ mod storagemigration;
 pub use crate::compat::root::*;
 pub use admissionregistration::{expressions as admission, typing};
 pub use apiextensions::CLEANUP_FINALIZER;
+pub use core::valid_pod::ValidPod;
 pub use empties::Empties;
 pub use hooks::{Context, Hooks, NoHooks, Requester};
 pub use kind::{Kind, ScalePaths, Subresource};

@@ -161,7 +161,7 @@ fn field<'a>(object: &'a Value, name: &str) -> &'a str {
 }
 
 fn timestamp(object: &Value, name: &str) -> Option<Timestamp> {
-    time::parse(field(object, name)).ok()
+    time::parse(object["metadata"][name].as_str()?).ok()
 }
 
 // === writers ===

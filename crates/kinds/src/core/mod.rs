@@ -34,6 +34,7 @@ mod service_update;
 mod service_validate;
 mod service_warnings;
 pub(crate) mod storage_warnings;
+pub(crate) mod valid_pod;
 
 pub(crate) use defaults::DEFAULTS;
 pub(crate) use service_validate::validate_endpoint_ip;

@@ -43,6 +43,10 @@ impl Comparison {
         if ignored.contains(&element) {
             return;
         }
+        if old.is_none() && new.is_some_and(|new| !new.is_object() && !new.is_array()) {
+            self.added.members.insert(element);
+            return;
+        }
         let mut nested = Self::default();
         let is_leaf = nested.compare_children(ty, old, new, ignored.child(&element));
         match (old, new) {
@@ -86,9 +90,9 @@ impl Comparison {
         if old.is_empty() && new.is_empty() {
             return true;
         }
-        let removed = old.keys().filter(|name| !new.contains_key(*name));
-        for name in new.keys().chain(removed) {
-            let (before, after) = (old.get(name), new.get(name));
+        let kept = new.iter().map(|(name, after)| (name, old.get(name), Some(after)));
+        let removed = old.iter().filter(|(name, _)| !new.contains_key(*name));
+        for (name, before, after) in kept.chain(removed.map(|(name, before)| (name, Some(before), None))) {
             if let Some(child) = ty.child(name).filter(|_| before != after) {
                 self.visit(Element::field(name), child, before, after, ignored);
             }

@@ -105,7 +105,7 @@ fn is_member(subtree: &Value) -> bool {
 
 fn encode_element(element: &Element) -> String {
     match element {
-        Element::Field(field) => ["f:", field].concat(),
+        Element::Field(field) => String::with_capacity(field.len() + 2) + "f:" + field,
         Element::Value(value) => format!("v:{value}"),
         Element::Index(index) => format!("i:{index}"),
         Element::Key(pairs) => {

@@ -89,6 +89,10 @@ impl Set {
 
     /// Adds the paths of `other`.
     pub fn add(&mut self, other: Self) {
+        if self.members.is_empty() && self.children.is_empty() {
+            *self = other;
+            return;
+        }
         self.members.extend(other.members);
         for (element, set) in other.children {
             self.children.entry(element).or_default().add(set);

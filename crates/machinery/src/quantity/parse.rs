@@ -55,7 +55,7 @@ pub(super) fn parse(text: &str) -> Result<Parsed, Error> {
     };
     scale -= parts.fraction.len() as i32;
     if precision >= 0 && scale >= NANO {
-        let shifted = format!("{}{}", parts.integer, parts.fraction);
+        let shifted = [parts.integer, parts.fraction].concat();
         let value: i64 = shifted.parse().map_err(|_| Error::QuantityNumber)?;
         if let Some(result) = value.checked_mul(factor) {
             let keep_text = match format {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::zero::{is_empty, zero};
+use super::zero::{has_children, is_empty, zero};
 use super::{Presence, Schema, Shape, TypeId};
 
 /// Sets all unset defaults in `value`: first the type's defaulting function, then its constants, then its children. An
@@ -27,7 +27,7 @@ pub fn apply(schema: &Schema, ty: TypeId, value: &mut Value) {
                     map.insert(field.name.to_string(), (**default).clone());
                 }
             }
-            for (name, value) in map.iter_mut() {
+            for (name, value) in map.iter_mut().filter(|(_, value)| has_children(value)) {
                 if let Some(field) = object.field(name) {
                     apply(schema, field.ty, value);
                 }

@@ -96,6 +96,8 @@ pub struct Object {
     pub union: Option<Box<str>>,
     /// The fields' indexes, sorted by the [`fingerprint`] of their names.
     by_name: Vec<(u32, u16)>,
+    /// For each [`slot`], the index of one field that has it. This finds most fields without a search.
+    by_slot: Box<[u16]>,
     always_present: Vec<u16>,
     defaulted: Vec<u16>,
     numbered: Vec<u16>,
@@ -259,6 +261,11 @@ fn fingerprint(name: &str) -> u32 {
     (name.len() as u32) << 16 | letter(name.bytes().next()) << 8 | letter(name.bytes().next_back())
 }
 
+/// Spreads fingerprints over `0..slots`, by Fibonacci hashing.
+fn slot(fingerprint: u32, slots: usize) -> usize {
+    ((u64::from(fingerprint.wrapping_mul(0x9e37_79b9)) * slots as u64) >> 32) as usize
+}
+
 // === impl Object ===
 
 impl Object {
@@ -283,7 +290,11 @@ impl Object {
         let name = |at: u16| &*fields[usize::from(at)].name;
         let mut by_name: Vec<(u32, u16)> = indexes.map(|at| (fingerprint(name(at)), at)).collect();
         by_name.sort_by_key(|(hash, at)| (*hash, name(*at)));
-        Self { fields, atomic: false, rest: None, union: None, by_name, always_present, defaulted, numbered }
+        let mut by_slot: Box<[u16]> = vec![0; fields.len() * 4].into();
+        for (hash, at) in &by_name {
+            by_slot[slot(*hash, by_slot.len())] = *at;
+        }
+        Self { fields, atomic: false, rest: None, union: None, by_name, by_slot, always_present, defaulted, numbered }
     }
 
     /// The field of that name.
@@ -294,6 +305,10 @@ impl Object {
     /// The index of the named field.
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
         let target = fingerprint(name);
+        let likely = usize::from(*self.by_slot.get(slot(target, self.by_slot.len()))?);
+        if *self.fields[likely].name == *name {
+            return Some(likely);
+        }
         let cmp_name = |at: u16| (*self.fields[usize::from(at)].name).cmp(name);
         let found = self.by_name.binary_search_by(|(hash, at)| hash.cmp(&target).then_with(|| cmp_name(*at))).ok()?;
         Some(self.by_name[found].1.into())

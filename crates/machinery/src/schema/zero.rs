@@ -46,8 +46,33 @@ pub fn is_empty(value: &Value) -> bool {
 /// empty ones that are omitted. Does not recurse.
 pub fn normalize_keys(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     let Shape::Object(object) = schema.shape(ty) else { return };
-    map.retain(|name, value| object.field(name).is_none_or(|field| !is_omitted(field, value)));
+    normalize_fields(schema, object, map, |_, _| {});
+}
+
+/// [`normalize_keys`], after `visit` has seen the fields that are lists, maps or empty. No other field can change, so
+/// their names are not even looked up.
+fn normalize_fields(
+    schema: &Schema,
+    object: &Object,
+    map: &mut Map<String, Value>,
+    visit: impl Fn(&Field, &mut Value),
+) {
+    let mut has_omitted = false;
+    for (name, value) in map.iter_mut().filter(|(_, value)| has_children(value) || is_empty(value)) {
+        if let Some(field) = object.field(name) {
+            visit(field, value);
+            has_omitted |= is_omitted(field, value);
+        }
+    }
+    if has_omitted {
+        map.retain(|name, value| object.field(name).is_none_or(|field| !is_omitted(field, value)));
+    }
     fill_always_present(schema, object, map);
+}
+
+/// Whether the value is a list or a map.
+pub(super) fn has_children(value: &Value) -> bool {
+    matches!(value, Value::Array(_) | Value::Object(_))
 }
 
 /// Whether Go's encoder omits the field with this value.
@@ -78,12 +103,7 @@ pub(super) fn fill_always_present(schema: &Schema, object: &Object, map: &mut Ma
 pub fn normalize_keys_recursive(schema: &Schema, ty: TypeId, value: &mut Value) {
     match (schema.shape(ty), value) {
         (Shape::Object(object), Value::Object(map)) => {
-            for (key, value) in map.iter_mut() {
-                if let Some(field) = object.field(key) {
-                    normalize_keys_recursive(schema, field.ty, value);
-                }
-            }
-            normalize_keys(schema, ty, map);
+            normalize_fields(schema, object, map, |field, value| normalize_keys_recursive(schema, field.ty, value));
         }
         (Shape::Map { of, .. }, Value::Object(map)) => {
             map.values_mut().for_each(|v| normalize_keys_recursive(schema, *of, v))
@@ -105,8 +125,7 @@ pub fn normalize_keys_recursive(schema: &Schema, ty: TypeId, value: &mut Value) 
 pub fn normalize_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
     match (schema.shape(ty), value) {
         (Shape::Object(object), Value::Object(map)) => {
-            for (key, value) in map.iter_mut() {
-                let Some(field) = object.field(key) else { continue };
+            normalize_fields(schema, object, map, |field, value| {
                 normalize_stored(schema, field.ty, value);
                 let empty = matches!(value, Value::Array(a) if a.is_empty())
                     || (matches!(schema.shape(field.ty), Shape::Map { .. })
@@ -114,8 +133,7 @@ pub fn normalize_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
                 if empty && field.presence != Presence::Given {
                     *value = Value::Null;
                 }
-            }
-            normalize_keys(schema, ty, map);
+            });
         }
         (Shape::Map { of, .. }, Value::Object(map)) => {
             for value in map.values_mut() {

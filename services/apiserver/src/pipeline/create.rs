@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use trireme_machinery::status::{Reason, Status};
-use trireme_machinery::{meta, names, tree};
+use trireme_machinery::{meta, names};
 
 use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
@@ -21,7 +21,6 @@ use crate::types::{Context, LinkedWrites};
 
 /// The maximum number of attempts when a generated name or a linked write's allocation conflicts.
 const MAX_ATTEMPTS: usize = 8;
-const MANAGED_FIELDS: [&str; 2] = ["metadata", "managedFields"];
 
 /// A decoded and defaulted object to create.
 pub(super) struct NewObject<'a> {
@@ -94,12 +93,12 @@ impl Engine {
         let (context, target) = (write.context, write.target);
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         wipe_system_fields(&mut object);
-        if let Some(managed_fields) = template.and_then(|template| template.managed_fields.get()) {
-            tree::set(&mut object, &MANAGED_FIELDS, managed_fields.clone());
+        if let Some(managed_fields) = template.and_then(|template| template.managed_fields(context)) {
+            meta::set_managed_fields(&mut object, managed_fields);
         } else if write.admit == RunAdmission::Yes || context.internal {
             write.field_manager(options).track(None, &mut object).await;
-            if let Some((template, managed_fields)) = template.zip(tree::get(&object, &MANAGED_FIELDS)) {
-                template.managed_fields.get_or_init(|| managed_fields.clone());
+            if let Some(template) = template {
+                template.keep_managed_fields(&object);
             }
         }
         write.mutate(&mut object, None).await?;
@@ -107,7 +106,7 @@ impl Engine {
         let generated = generate_name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);
-        let linked_writes = write.validate(&mut object, None).await?;
+        let linked_writes = write.validate(&mut object, None, template).await?;
 
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);

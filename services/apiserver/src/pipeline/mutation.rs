@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use trireme_kinds::Kind;
-use trireme_machinery::meta;
 use trireme_machinery::status::Status;
+use trireme_machinery::{meta, tree};
 
 use super::ObjectBody;
 use crate::conversion;
@@ -49,7 +49,7 @@ pub(crate) fn object_to_validate<'a>(
 
 /// Removes duplicate owner references, with a warning. `after_admission` is whether admission has already run.
 pub(crate) fn dedup_owners(context: &Context, object: &mut Value, after_admission: bool) {
-    let owners = object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut);
+    let owners = tree::get_mut(object, &["metadata", "ownerReferences"]).and_then(Value::as_array_mut);
     // A single owner cannot be a duplicate, and few objects have more.
     let Some(owners) = owners.filter(|owners| owners.len() > 1) else { return };
     let (mut seen, mut duplicates) = (HashSet::with_capacity(owners.len()), Vec::new());

@@ -1,5 +1,5 @@
 //! Shares the decoding, the defaults and the field ownership of Pods whose requests differ only in the name, as those of
-//! one ReplicaSet do. Admission and validation still run for every Pod.
+//! one ReplicaSet do. Admission runs for every Pod, and a spec is validated again if admission has left it different.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use trireme_kinds::Kind;
-use trireme_machinery::meta;
+use trireme_kinds::{Kind, ValidPod};
 use trireme_machinery::status::Status;
+use trireme_machinery::{meta, time};
 use trireme_service::cache::LookupCache;
 
 use crate::input::options::media_type;
@@ -28,7 +28,9 @@ pub(super) struct Templates(LookupCache<Arc<Template>, Key>);
 pub(super) struct Template {
     /// The decoded and defaulted object.
     object: OnceLock<Value>,
-    pub(super) managed_fields: OnceLock<Value>,
+    managed_fields: OnceLock<Vec<Value>>,
+    /// The first Pod that had no errors and no warnings after admission.
+    pub(super) valid: OnceLock<Option<ValidPod>>,
 }
 
 /// A request's template, and the name that sets it apart.
@@ -45,8 +47,6 @@ struct Key {
     content_type: String,
     query: Vec<(String, String)>,
     user_agent: String,
-    /// The time in the managed fields.
-    second: i64,
 }
 
 #[derive(Deserialize)]
@@ -73,7 +73,7 @@ impl Default for Templates {
 }
 
 impl Templates {
-    /// Finds the template of a create request, if an equal request was seen in the same second.
+    /// Finds the template of a create request, if an equal request was seen recently.
     pub(super) fn find(&self, context: &Context, kind: &Kind, request: &Request) -> Option<Instance> {
         let body = &request.body[..];
         if kind.storage != "pods" || body.len() > MAX_BODY_BYTES {
@@ -96,7 +96,6 @@ impl Templates {
             content_type: request.content_type.clone(),
             query: request.query.clone(),
             user_agent: context.user_agent.clone(),
-            second: context.now.as_second(),
         };
         let template = self.0.get(&key);
         if template.is_none() {
@@ -112,6 +111,21 @@ fn locate(body: &[u8], name: &RawValue) -> Option<(Range<usize>, String)> {
     let start = text.as_ptr().addr() - body.as_ptr().addr();
     let name: String = serde_json::from_str(text).ok()?;
     (!name.is_empty()).then(|| (start..start + text.len(), name))
+}
+
+// === impl Template ===
+
+impl Template {
+    /// The managed fields of an earlier Pod, with this request's time.
+    pub(super) fn managed_fields(&self, context: &Context) -> Option<Vec<Value>> {
+        let mut entries = self.managed_fields.get()?.clone();
+        entries.iter_mut().for_each(|entry| entry["time"] = time::format(context.now).into());
+        Some(entries)
+    }
+
+    pub(super) fn keep_managed_fields(&self, object: &Value) {
+        self.managed_fields.get_or_init(|| meta::managed_fields(object).to_vec());
+    }
 }
 
 // === impl Instance ===
@@ -167,7 +181,6 @@ mod tests {
             let body = format!(r#"{{"metadata":{{"generateName":"p-","name":"p-{name}"}},"spec":{spec}}}"#);
             let request = Request { body: body.into(), content_type: "application/json".into(), ..Request::default() };
             let [mut context, plain] = [(); 2].map(|()| Context::new(RequestInfo::default(), UserInfo::default()));
-            context.now = jiff::Timestamp::UNIX_EPOCH;
             context.user_agent = user_agent(index);
             let decode = || {
                 count.set(count.get() + 1);
@@ -192,5 +205,16 @@ mod tests {
         assert_eq!(decodings(plain, |index| index.to_string()), 4, "another field manager");
         assert_eq!(decodings(r#"{"unknown":1}"#, same), 4, "a warning");
         assert_eq!(decodings(r#"{"resources":{"claims":[]}}"#, same), 4, "an empty list that validation sees");
+    }
+
+    #[test]
+    fn shared_managed_fields_have_the_time_of_their_request() {
+        let entry = |time: &str| serde_json::json!({"manager": "a", "time": time});
+        let template = Template::default();
+        template
+            .keep_managed_fields(&serde_json::json!({"metadata": {"managedFields": [entry("2020-01-01T00:00:00Z")]}}));
+        let mut context = Context::new(RequestInfo::default(), UserInfo::default());
+        context.now = "2027-01-03T10:00:00.5Z".parse().unwrap();
+        assert_eq!(template.managed_fields(&context).unwrap(), [entry("2027-01-03T10:00:00Z")]);
     }
 }

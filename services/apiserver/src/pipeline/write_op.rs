@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
+use trireme_kinds::ValidPod;
 use trireme_machinery::codec::deep;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::status::Status;
@@ -24,6 +25,7 @@ use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
 use super::ownership::FieldManager;
 use super::persist::{CommitOutcome, Write};
+use super::templates::Template;
 use super::update;
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
@@ -129,6 +131,7 @@ impl WriteOp<'_> {
         &self,
         object: &mut Value,
         old: Option<OldObject<'_>>,
+        template: Option<&Template>,
     ) -> Result<Vec<LinkedWrite>, Status> {
         let (context, kind) = (self.context, &self.target.kind);
         let old_value = old.map(|(_, old_value)| old_value);
@@ -157,20 +160,8 @@ impl WriteOp<'_> {
             authorizer: &self.engine.components()?.authorizer,
             objects: self.engine,
         };
-        let mut errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
-        let step = context.trace.step("validate");
-        errors.extend(self.validation_errors(object, old));
-        drop(step);
-        if !errors.is_empty() {
-            return Err(kind.invalid(meta::name(object), errors));
-        }
-        // A status update gets no warnings about the rest of the object.
-        if self.subresource.is_empty() {
-            let warnings = mutation::with_kind_context(context, |hooks| kind.warnings(object, old_value, hooks));
-            warnings.into_iter().for_each(|warning| context.warn(warning));
-        } else if let Some(strategy) = kind.strategies.get(self.subresource) {
-            strategy.warnings(object).into_iter().for_each(|warning| context.warn(warning));
-        }
+        let errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
+        self.check_rules(object, old, template, errors)?;
         if old_value.is_none() && self.admit == RunAdmission::Yes {
             self.engine.authorize_create(context).await?;
         }
@@ -190,14 +181,40 @@ impl WriteOp<'_> {
         }
     }
 
-    /// Returns the kind's validation errors for the object.
-    fn validation_errors(&self, object: &Value, old: Option<OldObject<'_>>) -> ErrorList {
-        let (context, kind) = (self.context, &self.target.kind);
+    /// Rejects the object with these errors and the kind's, or else reports the kind's warnings.
+    fn check_rules(
+        &self,
+        object: &Value,
+        old: Option<OldObject<'_>>,
+        template: Option<&Template>,
+        mut errors: ErrorList,
+    ) -> Result<(), Status> {
+        let context = self.context;
+        let kind = &self.target.kind;
+        let _step = context.trace.step("validate");
         let validated = mutation::object_to_validate(context, self.subresource, self.admit, object);
-        match old {
+        let template = template.filter(|_| errors.is_empty() && matches!(validated, Cow::Borrowed(_)));
+        if template.and_then(|template| template.valid.get()?.as_ref()).is_some_and(|valid| valid.covers(kind, object))
+        {
+            return Ok(());
+        }
+        errors.extend(match old {
             None => mutation::with_kind_context(context, |hooks| kind.validate_create(&validated, hooks)),
             Some(old) => update::validation_errors(context, kind, self.subresource, &validated, old),
+        });
+        if !errors.is_empty() {
+            return Err(kind.invalid(meta::name(object), errors));
         }
+        // A status update gets no warnings about the rest of the object.
+        let warnings = match self.subresource {
+            "" => mutation::with_kind_context(context, |hooks| kind.warnings(object, old.map(|(_, old)| old), hooks)),
+            other => kind.strategies.get(other).map(|strategy| strategy.warnings(object)).unwrap_or_default(),
+        };
+        if let Some(template) = template.filter(|_| warnings.is_empty()) {
+            template.valid.get_or_init(|| ValidPod::new(object));
+        }
+        warnings.into_iter().for_each(|warning| context.warn(warning));
+        Ok(())
     }
 
     /// Runs validating admission on the final object. Plugins can no longer change it.

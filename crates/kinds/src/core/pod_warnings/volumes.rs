@@ -48,7 +48,9 @@ impl File {
 
     /// Whether the paths are equal or one contains the other.
     fn overlaps(&self, other: &Self) -> bool {
-        let contains = |outer: &str, inner: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
+        let contains = |outer: &str, inner: &str| {
+            inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
         !self.path.is_empty()
             && !other.path.is_empty()
             && (contains(&self.path, &other.path) || contains(&other.path, &self.path))
@@ -67,10 +69,12 @@ pub(super) fn check_overlapping_paths(spec: &JsonField<'_>, warnings: &mut Vec<S
                 }
             }
         };
-        let config_map = volume.get("configMap");
-        report(&format!("ConfigMap {}", go::quote(config_map.str("name"))), &item_files(&config_map, ""));
-        let secret = volume.get("secret");
-        report(&format!("Secret {}", go::quote(secret.str("secretName"))), &item_files(&secret, ""));
+        if let Some(config_map) = volume.get_opt("configMap") {
+            report(&format!("ConfigMap {}", go::quote(config_map.str("name"))), &item_files(&config_map, ""));
+        }
+        if let Some(secret) = volume.get_opt("secret") {
+            report(&format!("Secret {}", go::quote(secret.str("secretName"))), &item_files(&secret, ""));
+        }
         report("DownwardAPI", &item_files(&volume.get("downwardAPI"), ""));
         let sources = volume.get("projected").list("sources");
         let files: Vec<File> = sources.iter().flat_map(projected_files).collect();
