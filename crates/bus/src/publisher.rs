@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use trireme_proto::store::v1::BusMessage;
 use trireme_telemetry::attributes::REVISION;
-use trireme_telemetry::{Kind as SpanKind, SpanExt as _, TraceParent, span};
+use trireme_telemetry::{Kind as SpanKind, Step, TraceParent};
 
 use crate::message::{Head, Kind, WireMessage};
 use crate::transport::Bus;
@@ -80,23 +80,15 @@ impl Bus {
     /// disconnected, and subscribers detect the gap. Unlike a [`Publisher`], this waits for a congested connection.
     pub async fn publish(&self, message: BusMessage, parent: Option<TraceParent>) {
         // Writes without a trace (leases, mostly) get no span of their own.
-        let span = parent.map(|parent| {
-            span("bus.publish")
-                .kind(SpanKind::Producer)
-                .detail_of(parent)
-                .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "send")
-                .attribute("messaging.system", "nats")
-                .attribute(REVISION, message.revision)
-                .start()
-        });
+        let mut span = Step::below(parent, "bus.publish", SpanKind::Producer);
+        span.attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "send");
+        span.attribute("messaging.system", "nats");
+        span.attribute(REVISION, message.revision);
         let cluster_id = message.cluster_id;
-        let parent = span.as_ref().and_then(|span| span.trace_parent());
-        let wire = WireMessage::new(message, Kind::Revision, parent);
+        let wire = WireMessage::new(message, Kind::Revision, span.trace_parent().or(parent));
         if self.send(cluster_id, wire).await.is_err() {
             metrics::counter!("trireme_bus_dropped_total", "reason" => "disconnected").increment(1);
-            if let Some(span) = span {
-                span.fail("the bus is disconnected");
-            }
+            span.fail("the bus is disconnected");
         } else {
             metrics::counter!("trireme_bus_published_total").increment(1);
         }

@@ -10,6 +10,7 @@ use opentelemetry::trace::SpanId;
 use opentelemetry_sdk::trace::SpanData;
 use parking_lot::Mutex;
 
+use crate::step::{Record, TRACER};
 use crate::{TraceParent, ids, processor};
 
 const WRITE: [u8; 2] = [0xde, 0x7a];
@@ -18,11 +19,18 @@ const MAX_HELD_SPANS: usize = 2048;
 /// Some details end after their write, so released writes are remembered.
 const MAX_RELEASED_WRITES: usize = 64;
 
-type WriteId = [u8; 3];
+/// Three bytes.
+type WriteId = u32;
 
 struct Held {
-    spans: VecDeque<SpanData>,
+    /// A released span leaves a gap, so that the others need not move.
+    spans: VecDeque<(WriteId, Option<HeldSpan>)>,
     released: VecDeque<WriteId>,
+}
+
+enum HeldSpan {
+    Built(Box<SpanData>),
+    Step(Record),
 }
 
 static HELD: Mutex<Held> = Mutex::new(Held { spans: VecDeque::new(), released: VecDeque::new() });
@@ -54,10 +62,16 @@ pub fn release(write: SpanId) {
         held.released.pop_front();
     }
     held.released.push_back(write);
-    let own = Vec::from_iter((0..held.spans.len()).filter(|at| write_of(id_of(&held.spans[*at])) == Some(write)));
-    let spans = Vec::from_iter(own.into_iter().rev().filter_map(|at| held.spans.remove(at)));
+    let spans =
+        Vec::from_iter(held.spans.iter_mut().filter(|(id, _)| *id == write).filter_map(|(_, span)| span.take()));
     drop(held);
-    spans.into_iter().for_each(processor::export);
+    for span in spans {
+        match (span, TRACER.get()) {
+            (HeldSpan::Built(span), _) => processor::export(*span),
+            (HeldSpan::Step(step), Some(tracer)) => step.export(tracer),
+            (HeldSpan::Step(_), None) => {}
+        }
+    }
 }
 
 /// The ID for a detail below this span, if that is part of a compact write.
@@ -67,7 +81,15 @@ pub(crate) fn child_id(parent: TraceParent) -> Option<SpanId> {
 
 /// Returns the span unless it is held back.
 pub(crate) fn filter(span: SpanData) -> Option<SpanData> {
-    let id = id_of(&span);
+    hold(span.span_context.span_id(), span, |span| HeldSpan::Built(Box::new(span)))
+}
+
+/// Returns the step unless it is held back.
+pub(crate) fn filter_step(step: Record) -> Option<Record> {
+    hold(step.id, step, HeldSpan::Step)
+}
+
+fn hold<T>(id: SpanId, span: T, wrap: fn(T) -> HeldSpan) -> Option<T> {
     let Some(write) = write_of(id).filter(|_| id.to_bytes().starts_with(&DETAIL)) else { return Some(span) };
     let mut held = HELD.lock();
     if held.released.contains(&write) {
@@ -76,7 +98,7 @@ pub(crate) fn filter(span: SpanData) -> Option<SpanData> {
     if held.spans.len() >= MAX_HELD_SPANS {
         held.spans.pop_front();
     }
-    held.spans.push_back(span);
+    held.spans.push_back((write, Some(wrap(span))));
     None
 }
 
@@ -85,18 +107,14 @@ pub(crate) fn unmarked(bits: u64) -> SpanId {
     SpanId::from(if is_compact(bits.into()) { !bits } else { bits.max(1) })
 }
 
-fn id_of(span: &SpanData) -> SpanId {
-    span.span_context.span_id()
-}
-
 fn write_of(span: SpanId) -> Option<WriteId> {
-    let [first, second, write @ .., _, _, _] = span.to_bytes();
-    [WRITE, DETAIL].contains(&[first, second]).then_some(write)
+    let [first, second, high, middle, low, ..] = span.to_bytes();
+    [WRITE, DETAIL].contains(&[first, second]).then_some(u32::from_be_bytes([0, high, middle, low]))
 }
 
 fn new_id(mark: [u8; 2], write: WriteId) -> SpanId {
-    let mut bytes: [u8; 8] = rand::random();
+    let mut bytes = rand::random::<u64>().to_be_bytes();
     bytes[..2].copy_from_slice(&mark);
-    bytes[2..5].copy_from_slice(&write);
+    bytes[2..5].copy_from_slice(&write.to_be_bytes()[1..]);
     SpanId::from_bytes(bytes)
 }

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use opentelemetry::trace::{SpanId, Status, TraceContextExt, TraceId};
+use opentelemetry::trace::{SpanId, SpanKind, Status, TraceContextExt, TraceId};
 use opentelemetry::{Context, KeyValue, Value};
 use tracing_opentelemetry::{OpenTelemetrySpanExt, SetParentError};
 
 use crate::TraceParent;
-use crate::{detail, ids, processor};
+use crate::{detail, ids, processor, step};
 
 /// A span's parent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +47,16 @@ pub enum Kind {
 }
 
 impl Kind {
+    pub(crate) fn to_otel(self) -> SpanKind {
+        match self {
+            Self::Internal => SpanKind::Internal,
+            Self::Server => SpanKind::Server,
+            Self::Client => SpanKind::Client,
+            Self::Producer => SpanKind::Producer,
+            Self::Consumer => SpanKind::Consumer,
+        }
+    }
+
     fn as_str(self) -> &'static str {
         match self {
             Self::Internal => "internal",
@@ -166,7 +176,7 @@ impl Builder {
 /// The current span's context, if there is one.
 #[must_use]
 pub fn current() -> Option<TraceParent> {
-    tracing::Span::current().trace_parent()
+    step::current().or_else(|| tracing::Span::current().trace_parent())
 }
 
 /// Operations on a started span.

@@ -5,22 +5,16 @@
 use std::sync::Arc;
 
 use tracing::Span;
-use trireme_telemetry::{Hop, Kind, SpanExt as _, TraceParent, detail};
+use trireme_telemetry::{Hop, Kind, Step, TraceParent, detail};
 
 /// The span of a transaction that arrived on a stream, and so has none from the gRPC layer.
-pub(crate) fn txn_span(parent: &str) -> Span {
-    let Some(parent) = Hop::Store.propagate(TraceParent::parse(parent)) else { return Span::none() };
-    trireme_telemetry::span("kv.Txn").detail_of(parent).kind(Kind::Server).start()
+pub(crate) fn txn_span(parent: &str) -> Step {
+    Step::below(Hop::Store.propagate(TraceParent::parse(parent)), "kv.Txn", Kind::Server)
 }
 
-/// Returns a proposal's span and its traceparent. Both are empty if the caller's trace is not sampled.
-pub(crate) fn propose_span() -> (Span, Arc<str>) {
-    let Some(caller) = trireme_telemetry::current().filter(TraceParent::sampled) else {
-        return (Span::none(), Arc::default());
-    };
-    let span = trireme_telemetry::span("raft.propose").detail_of(caller).start();
-    let traceparent = traceparent_of(&span);
-    (span, traceparent)
+/// The span of a proposal.
+pub(crate) fn propose_span() -> Step {
+    Step::below(trireme_telemetry::current(), "raft.propose", Kind::Internal)
 }
 
 /// The span for replicating entries to a member. The first proposal that is traced in detail is its parent, and the
@@ -35,12 +29,11 @@ pub(crate) fn replicate_span<'a>(peer: &str, parents: impl Iterator<Item = &'a A
 }
 
 /// The span for applying one command.
-pub(crate) fn apply_span(parent: &str) -> Span {
-    TraceParent::parse(parent)
-        .map_or_else(Span::none, |parent| trireme_telemetry::span("mvcc.apply").detail_of(parent).start())
+pub(crate) fn apply_span(parent: &str) -> Step {
+    Step::below(TraceParent::parse(parent), "mvcc.apply", Kind::Internal)
 }
 
 /// A span's traceparent; empty if it is not sampled.
-pub(crate) fn traceparent_of(span: &Span) -> Arc<str> {
+pub(crate) fn traceparent_of(span: &Step) -> Arc<str> {
     span.trace_parent().map_or_else(Arc::default, |p| p.to_string().into())
 }

@@ -10,7 +10,7 @@ use trireme_kinds::Registry;
 use trireme_proto::mvccpb::event::EventType;
 use trireme_proto::mvccpb::{self, KeyValue};
 use trireme_telemetry::attributes::REVISION;
-use trireme_telemetry::{Cause, Hop, Kind, SpanExt as _};
+use trireme_telemetry::{Cause, Hop, Kind, Step};
 
 use super::definitions::{self, Definitions};
 use super::pending_writes::{PendingWriteQueue, PendingWrites};
@@ -278,7 +278,6 @@ impl State {
             if span.is_none() {
                 span = dispatch_span(cause.as_deref(), revision);
             }
-            let _entered = span.as_ref().map(tracing::Span::enter);
             let delivery = if event.r#type() == EventType::Delete {
                 let Some(key) = key_of(kv) else { continue };
                 let Some(resource) = self.resource_of(kv) else {
@@ -314,7 +313,7 @@ impl State {
                 tracing::warn!(watchers = delivery.disconnected, "terminated slow watchers");
             }
         }
-        if let Some(span) = span {
+        if let Some(mut span) = span {
             span.attribute("watch.told", i64::try_from(delivered).unwrap_or(i64::MAX));
         }
         if crds_changed {
@@ -431,12 +430,10 @@ fn read_cause(kv: &KeyValue) -> Option<Arc<Cause>> {
 }
 
 /// Returns the span for dispatching a revision, a child of the write's span, or `None` if the trace is not recorded.
-fn dispatch_span(cause: Option<&Cause>, revision: i64) -> Option<tracing::Span> {
+fn dispatch_span(cause: Option<&Cause>, revision: i64) -> Option<Step> {
     let parent = cause?.cause.filter(|cause| cause.sampled())?;
-    let span = trireme_telemetry::span("watch.dispatch").kind(Kind::Consumer).detail_of(parent);
-    Some(
-        span.attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "receive")
-            .attribute(REVISION, revision)
-            .start(),
-    )
+    let mut span = Step::below(Some(parent), "watch.dispatch", Kind::Consumer);
+    span.attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "receive");
+    span.attribute(REVISION, revision);
+    Some(span)
 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tracing::Instrument as _;
 use trireme_kinds::Kind;
 use trireme_machinery::codec::deep;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 use trireme_proto::mvccpb::KeyValue;
+use trireme_telemetry::Cause;
 use trireme_telemetry::attributes::REVISION;
-use trireme_telemetry::{Cause, SpanExt as _};
 use uuid::Uuid;
 
 use super::engine::Engine;
@@ -194,14 +193,13 @@ impl Engine {
 
     /// Runs a transaction as a step of the request.
     pub(super) async fn transact(&self, context: &Context, transaction: &Transaction) -> Result<Outcome, Status> {
-        let run = transaction.run(&self.client, context.deadline);
-        let span = context.trace.detail("store.txn");
+        let mut span = context.trace.detail("store.txn");
         span.attribute("store.changes", transaction.changes.len() as i64);
-        let outcome = run.instrument(span.clone()).await;
+        let outcome = span.scope(transaction.run(&self.client, context.deadline)).await;
         match &outcome {
             Ok(Outcome::Written(revision)) => span.attribute(REVISION, *revision),
             Ok(_) => span.attribute("refused", true),
-            Err(error) => span.fail(error.to_string()),
+            Err(error) => span.fail(error),
         }
         Ok(outcome?)
     }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 use trireme_machinery::duration;
 use trireme_machinery::status::Status;
-use trireme_telemetry::SpanExt as _;
 
 use super::causes::may_be_controller;
 use super::engine::Engine;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::Span;
-use trireme_telemetry::{SpanExt as _, Step, TraceParent, detail};
+use trireme_telemetry::{Kind, SpanExt as _, Step, TraceParent, detail};
 
 /// Spans for faster steps would double a write's spans, and explain nothing.
 const SLOW_STEP: Duration = Duration::from_millis(1);
@@ -74,9 +74,8 @@ impl Trace {
     }
 
     /// Like [`Self::step`], for a step that has children or attributes.
-    pub(crate) fn detail(&self, name: &'static str) -> Span {
-        let parent = self.trace_parent().filter(TraceParent::sampled);
-        parent.map_or_else(Span::none, |parent| trireme_telemetry::span(name).detail_of(parent).start())
+    pub(crate) fn detail(&self, name: &'static str) -> Step {
+        Step::below(self.trace_parent(), name, Kind::Internal)
     }
 
     /// How long a step must take to get a span.

@@ -4,11 +4,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::Instrument as _;
 use trireme_proto::etcdserverpb::{TxnRequest, TxnResponse};
 use trireme_proto::trireme::multiplex::v1::multiplex_server::Multiplex;
 use trireme_proto::trireme::multiplex::v1::{Call, MAX_CALLS_IN_FLIGHT, Outcome, call, outcome};
-use trireme_telemetry::SpanExt as _;
 
 use super::Api;
 
@@ -51,10 +49,10 @@ impl Api {
     }
 
     async fn run_traced_txn(&self, txn: TxnRequest, quota: &str, traceparent: &str) -> Result<TxnResponse, Status> {
-        let span = crate::trace::txn_span(traceparent);
-        let result = self.run_txn(txn, quota).instrument(span.clone()).await;
+        let mut span = crate::trace::txn_span(traceparent);
+        let result = span.scope(self.run_txn(txn, quota)).await;
         result.map_err(|error| {
-            span.fail(error.to_string());
+            span.fail(&error);
             error.into()
         })
     }

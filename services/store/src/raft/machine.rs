@@ -11,7 +11,6 @@ use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOE
 use tokio::sync::{broadcast, watch};
 use trireme_proto::raft::v1 as pb;
 use trireme_service::tasks;
-use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::REVISION;
 
 use super::execute;
@@ -109,12 +108,8 @@ impl StateMachine {
 
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
         let command = execute::decode(&proposal.command).map_err(|e| Error::decode(format!("entry {index}"))(e))?;
-        let span = if index > self.traced_until {
-            crate::trace::apply_span(&proposal.traceparent)
-        } else {
-            tracing::Span::none()
-        };
-        let (reply, changes) = span.in_scope(|| execute::execute(&mut self.state, command, index))?;
+        let mut span = crate::trace::apply_span(if index > self.traced_until { &proposal.traceparent } else { "" });
+        let (reply, changes) = execute::execute(&mut self.state, command, index)?;
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
             let applied = AppliedRevision {

@@ -4,10 +4,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tokio::time::Instant;
-use tracing::Instrument;
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::command::Op;
-use trireme_telemetry::SpanExt as _;
 
 use super::batching::Queue;
 use super::types::Proposal;
@@ -17,14 +15,15 @@ use crate::error::{Error, Result};
 impl Node {
     /// Proposes a command, and returns the reply once this member has applied it.
     pub(crate) async fn propose(&self, op: Op) -> Result<pb::Reply> {
-        let (span, traceparent) = crate::trace::propose_span();
+        let mut span = crate::trace::propose_span();
+        let traceparent = crate::trace::traceparent_of(&span);
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
         let started = Instant::now();
-        let result = self.propose_via_leader(Proposal { traceparent, command }).instrument(span.clone()).await;
+        let result = self.propose_via_leader(Proposal { traceparent, command }).await;
         match &result {
             Ok(_) => self.0.proposal_seconds.record(started.elapsed().as_secs_f64()),
             Err(error) => {
-                span.fail(error.to_string());
+                span.fail(error);
                 metrics::counter!("etcd_server_proposals_failed_total").increment(1);
             }
         }
