@@ -54,6 +54,7 @@ async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
     let recorder = EventRecorder::new(&fixture.client, "kubelet", "", &Clock::system(), &fixture.tasks);
     fixture.fake.lose_responses(1);
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
+    poll::until_true("the first is written", || fixture.fake.writes() == 1).await.unwrap();
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
     poll::until_true("both are written", || fixture.fake.writes() == 2).await.unwrap();
     let events = list_events(&fixture).await;

@@ -25,7 +25,7 @@ pub(super) struct Correlation {
     pub(super) count: i32,
     pub(super) text: String,
     /// The message under which it is counted; empty for aggregated events.
-    dedup_text: String,
+    pub(super) dedup_text: String,
 }
 
 /// Identifies the events with the same object, type and reason.

@@ -10,6 +10,7 @@ mod name;
 mod queue;
 mod series;
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use actix::{Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture as _};
@@ -91,6 +92,15 @@ impl EventRecorder {
     }
 }
 
+/// One write, for one or more occurrences of an event.
+struct Update {
+    key: correlate::Key,
+    correlation: Correlation,
+    /// The first occurrence, with the span of the last.
+    message: Message,
+    last_time: Timestamp,
+}
+
 /// The actor that correlates events and writes them, one at a time.
 struct Writer {
     queue: Queue<Message>,
@@ -99,37 +109,63 @@ struct Writer {
     correlator: LazyLock<Correlator>,
 }
 
-/// The next event, or `None` after the last.
+/// All queued events; none after the last.
 #[derive(actix::Message)]
 #[rtype(result = "()")]
-struct Dequeued(Option<Message>);
+struct Dequeued(Vec<Message>);
 
 impl Actor for Writer {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        actor::poll_inputs(context, |writer, cx| writer.queue.poll_next(cx).map(Dequeued));
+        actor::poll_inputs(context, |writer, cx| writer.queue.poll_all(cx).map(Dequeued));
     }
 }
 
 impl Handler<Dequeued> for Writer {
     type Result = ();
 
-    fn handle(&mut self, Dequeued(message): Dequeued, context: &mut Context<Self>) {
-        let Some(message) = message else { return context.stop() };
-        let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
-        let Some(correlation) = self.correlator.correlate(&key, &message.text, message.time) else { return };
+    fn handle(&mut self, Dequeued(messages): Dequeued, context: &mut Context<Self>) {
+        if messages.is_empty() {
+            return context.stop();
+        }
+        let updates = plan_updates(&mut self.correlator, messages);
         let sink = self.sink.clone();
-        let span = message.span;
-        let write = async move { (sink.write(&message, &correlation).await, correlation) };
-        context.wait(crate::context::continuing(span, write).into_actor(self).map(
-            move |(name, correlation), writer, _| {
-                if let Some(name) = name {
-                    writer.correlator.record_written(&key, &correlation, name);
-                }
-            },
-        ));
+        let write_all = async move {
+            let mut written = Vec::new();
+            for update in updates {
+                let name = crate::context::continuing(update.message.span, sink.write(&update)).await;
+                written.extend(name.map(|name| (update, name)));
+            }
+            written
+        };
+        context.wait(write_all.into_actor(self).map(|written, writer, _| {
+            for (update, name) in written {
+                writer.correlator.record_written(&update.key, &update.correlation, name);
+            }
+        }));
     }
+}
+
+/// The writes for these events, in order. Those that are counted in the same Event share one.
+fn plan_updates(correlator: &mut Correlator, messages: Vec<Message>) -> Vec<Update> {
+    let mut updates = Vec::<Update>::new();
+    let mut positions = HashMap::new();
+    for message in messages {
+        let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
+        let Some(correlation) = correlator.correlate(&key, &message.text, message.time) else { continue };
+        let position = *positions.entry((key.clone(), correlation.dedup_text.clone())).or_insert(updates.len());
+        match updates.get_mut(position) {
+            Some(earlier) => {
+                earlier.correlation.count = earlier.correlation.count.saturating_add(1);
+                earlier.correlation.text = correlation.text;
+                earlier.message.span = message.span;
+                earlier.last_time = message.time;
+            }
+            None => updates.push(Update { key, correlation, last_time: message.time, message }),
+        }
+    }
+    updates
 }
 
 /// Sends events to the API server.
@@ -141,11 +177,12 @@ struct Sink {
 
 impl Sink {
     /// Returns the name of the Event that was written, or `None` if the event was dropped.
-    async fn write(&self, message: &Message, correlation: &Correlation) -> Option<String> {
+    async fn write(&self, update: &Update) -> Option<String> {
+        let message = &update.message;
         let name = name::generate(message.object.name.as_deref().unwrap_or_default(), message.unique_nanos);
         let mut retries = Retries::new();
         loop {
-            match retries.with_timeout(self.try_write(message, correlation, &name)).await {
+            match retries.with_timeout(self.try_write(update, &name)).await {
                 Ok(written) => return written.metadata.name,
                 Err(error) if error.is_outcome_unknown() => {
                     if !retries.wait_for_retry(&error, &message.reason).await {
@@ -162,7 +199,8 @@ impl Sink {
         }
     }
 
-    async fn try_write(&self, message: &Message, correlation: &Correlation, name: &str) -> Result<Event, Error> {
+    async fn try_write(&self, update: &Update, name: &str) -> Result<Event, Error> {
+        let Update { message, correlation, last_time, .. } = update;
         let namespace = namespace_of(&message.object);
         let events = self.client.namespaced::<Event>(&namespace);
         let annotations = trace_annotations(&self.client, message.span);
@@ -170,7 +208,7 @@ impl Sink {
             let patch = json!({
                 "metadata": {"annotations": annotations},
                 "count": correlation.count,
-                "lastTimestamp": Time(message.time),
+                "lastTimestamp": Time(*last_time),
                 "message": correlation.text,
             });
             match events.patch(existing, &PatchParams::default(), &Patch::Strategic(patch)).await {
@@ -179,7 +217,6 @@ impl Sink {
                 other => return other,
             }
         }
-        let time = Some(Time(message.time));
         let event = Event {
             metadata: ObjectMeta {
                 name: Some(name.to_owned()),
@@ -194,11 +231,35 @@ impl Sink {
             source: Some(self.source.clone()),
             reporting_component: self.source.component.clone(),
             reporting_instance: self.source.host.clone(),
-            first_timestamp: time.clone(),
-            last_timestamp: time,
+            first_timestamp: Some(Time(message.time)),
+            last_timestamp: Some(Time(*last_time)),
             count: Some(correlation.count),
             ..Event::default()
         };
         events.create(&PostParams::default(), &event).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With client-go's correlator, a ReplicaSet of 50 ends with nine Events, and a combined one for 16 more Pods.
+    #[test]
+    fn a_burst_takes_one_write_for_each_event_object() {
+        let created = |number: i64| Message {
+            object: ObjectReference::default(),
+            kind: EventType::Normal,
+            reason: "SuccessfulCreate".to_owned(),
+            text: format!("Created pod: {number}"),
+            time: Timestamp::from_second(number).unwrap(),
+            unique_nanos: number,
+            span: None,
+        };
+        let updates = plan_updates(&mut Correlator::default(), (1..=50).map(created).collect());
+        assert_eq!(Vec::from_iter(updates.iter().map(|it| it.correlation.count)), [1, 1, 1, 1, 1, 1, 1, 1, 1, 16]);
+        let Update { correlation, message, last_time, .. } = &updates[9];
+        assert_eq!(correlation.text, "(combined from similar events): Created pod: 25");
+        assert_eq!([message.time, *last_time].map(Timestamp::as_second), [10, 25]);
     }
 }

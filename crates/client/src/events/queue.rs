@@ -21,6 +21,12 @@ impl<T> Queue<T> {
     pub(super) fn poll_next(&self, cx: &mut task::Context<'_>) -> Poll<Option<T>> {
         self.0.lock().poll_recv(cx)
     }
+
+    /// Like [`Self::poll_next`], for all queued events.
+    pub(super) fn poll_all(&self, cx: &mut task::Context<'_>) -> Poll<Vec<T>> {
+        let mut events = Vec::new();
+        self.0.lock().poll_recv_many(cx, &mut events, CAPACITY).map(|_| events)
+    }
 }
 
 /// Starts the writer of a new queue. It runs until it stops itself or `tasks` shut down.
