@@ -5,6 +5,7 @@
 //! so a read decompresses at most two blocks.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,30 @@ use lz4_flex::block;
 const MIN_COMPRESSED_LEN: usize = 1024;
 /// The lengths of values that use or serve as a dictionary. LZ4 refers back at most 64 KiB.
 const DICTIONARY_LENS: std::ops::Range<usize> = 384..64 << 10;
+
+/// The number of dictionaries that each thread keeps decompressed.
+const MAX_RECENT: usize = 4;
+
+thread_local! {
+    /// The most recently used first. Consecutive writes, and the values of a list, mostly share their dictionary.
+    static RECENT: RefCell<Vec<(Arc<Block>, Vec<u8>)>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Calls `use_text` with the decompressed dictionary.
+fn with_dictionary<T>(dictionary: &Arc<Block>, use_text: impl FnOnce(&[u8]) -> T) -> T {
+    if !dictionary.is_compressed() {
+        return use_text(&dictionary.data);
+    }
+    RECENT.with_borrow_mut(|recent| {
+        if let Some(at) = recent.iter().position(|(known, _)| Arc::ptr_eq(known, dictionary)) {
+            recent[..=at].rotate_right(1);
+        } else {
+            recent.truncate(MAX_RECENT - 1);
+            recent.insert(0, (dictionary.clone(), dictionary.read(&[]).into_owned()));
+        }
+        use_text(&recent[0].1)
+    })
+}
 
 /// A value, which may be compressed.
 #[derive(Debug, Default, Clone)]
@@ -39,7 +64,8 @@ impl Packed {
         // A dictionary that outlives its own version must not take much more memory than this value would.
         let is_usable = |dictionary: &Arc<Block>| DICTIONARY_LENS.contains(&dictionary.len) && dictionary.len < 2 * len;
         if let Some(dictionary) = dictionary.filter(is_usable)
-            && let Some(block) = Block::within(&block::compress_with_dict(&bytes, &dictionary.read(&[])), len, len / 3)
+            && let compressed = with_dictionary(&dictionary, |text| block::compress_with_dict(&bytes, text))
+            && let Some(block) = Block::within(&compressed, len, len / 3)
         {
             return Self { block, dictionary: Some(dictionary) };
         }
@@ -73,7 +99,10 @@ impl Packed {
     /// The value, which is borrowed unless it is compressed.
     #[must_use]
     pub fn read(&self) -> Cow<'_, [u8]> {
-        self.block.read(&self.dictionary.as_ref().map(|dictionary| dictionary.read(&[])).unwrap_or_default())
+        match &self.dictionary {
+            Some(dictionary) => with_dictionary(dictionary, |text| self.block.read(text)),
+            None => self.block.read(&[]),
+        }
     }
 
     /// The value, which is shared unless it is compressed.
