@@ -16,7 +16,9 @@ pub fn architecture() -> &'static str {
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
-    for c in text.chars() {
+    let plain = text.bytes().take_while(|byte| matches!(byte, b'#'..=b'[' | b']'..=b'~')).count();
+    out.push_str(&text[..plain]);
+    for c in text[plain..].chars() {
         if c == '"' { out.push_str("\\\"") } else { push_escaped(&mut out, c) }
     }
     out.push('"');

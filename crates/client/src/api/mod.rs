@@ -139,7 +139,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// The request was rejected, or the server failed and created nothing.
     pub async fn create_with_retry(&self, object: &K) -> Result<K, Error> {
-        self.decode(self.raw.create_with_retry(name_of(object), to_bytes(object)?).await)
+        self.decode(self.raw.create_with_retry(name_of(object), to_bytes(object)?, false).await)
     }
 
     /// Like [`Self::create_with_retry`], but decodes only the name of the created object.
@@ -147,7 +147,7 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// As for [`Self::create_with_retry`].
     pub async fn create_with_retry_for_name(&self, object: &K) -> Result<String, Error> {
-        let created = self.raw.create_with_retry(name_of(object), to_bytes(object)?).await?;
+        let created = self.raw.create_with_retry(name_of(object), to_bytes(object)?, true).await?;
         Ok(decode_name(&created).unwrap_or_else(|| name_of(object).to_owned()))
     }
 

@@ -68,12 +68,13 @@ impl RawApi {
         self.send(complete)
     }
 
-    pub(super) fn create_with_retry<'a>(&'a self, name: &'a str, object: Bytes) -> Call<'a> {
+    pub(super) fn create_with_retry<'a>(&'a self, name: &'a str, object: Bytes, metadata_only: bool) -> Call<'a> {
         Box::pin(async move {
             let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
             let mut maybe_created = false;
             loop {
-                let error = match self.create(&PostParams::default(), object.clone()).await {
+                let request = Request { metadata_only, ..self.request("create", "", "") };
+                let error = match self.write(request, &PostParams::default(), object.clone()).await {
                     Err(error) if error.is_outcome_unknown() || maybe_created && error.is_already_exists() => error,
                     result => return result,
                 };

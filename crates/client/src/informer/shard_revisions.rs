@@ -81,6 +81,10 @@ impl ShardRevisions {
 
     /// The shards that are held and have not been listed yet.
     pub(super) fn unsynced_shards(&self) -> Vec<ShardEpoch> {
+        // This runs after every batch of events. Every listed shard is held.
+        if self.holdings.iter().count() == self.shards.len() {
+            return Vec::new();
+        }
         self.holdings.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
     }
 

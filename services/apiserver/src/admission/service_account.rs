@@ -68,8 +68,7 @@ impl ServiceAccount {
         }
         let account = self.account(attributes, name).await?;
         // Few accounts have the annotation, and the others need not be parsed.
-        if !account.metadata_summary().annotations.is_some_and(|annotations| annotations.contains_key(ENFORCE_SECRETS))
-        {
+        if !account.mentions(ENFORCE_SECRETS) {
             return Ok(());
         }
         limit_secrets(&account.value(), spec, lists).map_err(|reason| attributes.forbidden(reason))
@@ -93,7 +92,9 @@ impl Plugin for ServiceAccount {
             "" => DEFAULT_ACCOUNT.to_owned(),
             name => name.to_owned(),
         };
-        let account = self.account(attributes, &name).await?.value();
+        let account = self.account(attributes, &name).await?;
+        let settings = ["automountServiceAccountToken", "imagePullSecrets", ENFORCE_SECRETS];
+        let account = if settings.iter().any(|name| account.mentions(name)) { account.value() } else { Value::Null };
         let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return Ok(()) };
         spec["serviceAccountName"] = json!(name);
         spec["serviceAccount"] = json!(name);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use trireme_machinery::field;
 use trireme_machinery::status::Status;
+use trireme_service::cache::{Digest, digest};
 
 use super::anonymous::Anonymous;
 use super::bootstrap::BootstrapTokens;
@@ -72,7 +73,7 @@ impl Authenticator {
             }
         }
         if let Some(token) = credentials.bearer() {
-            match self.token(token, &[]).await {
+            match self.hashed_token(token, credentials.bearer_digest.unwrap_or_else(|| digest(token)), &[]).await {
                 Ok(authn) => return Ok(add_authenticated_group(authn.user)),
                 Err(reason) => failure = Some(reason),
             }
@@ -97,13 +98,17 @@ impl Authenticator {
 
     /// The user of a bearer token for these audiences (none means the API server's own).
     pub(crate) async fn token(&self, token: &str, audiences: &[String]) -> Result<Authenticated, String> {
+        self.hashed_token(token, digest(token), audiences).await
+    }
+
+    async fn hashed_token(&self, token: &str, digest: Digest, audiences: &[String]) -> Result<Authenticated, String> {
         let bootstrap_user = || self.bootstrap.as_ref()?.user(token);
         if let Some(user) = self.tokens.user(token).or_else(bootstrap_user) {
             return audience_agnostic(user, audiences, &self.audiences);
         }
         let mut errors = Vec::new();
         if let Some(tokens) = &self.service_accounts {
-            match tokens.authenticate(token, audiences) {
+            match tokens.authenticate(token, digest, audiences) {
                 Ok(authn) => return Ok(authn),
                 // Not a service account token, but an external authenticator may accept it.
                 Err(reason) if reason == INVALID_TOKEN => {}

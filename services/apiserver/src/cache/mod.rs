@@ -28,7 +28,7 @@ pub(crate) mod testing;
 mod watchers;
 mod writer;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -141,7 +141,7 @@ pub(crate) struct TooOld {
     pub(crate) oldest: i64,
 }
 
-type Slots = HashMap<String, Arc<Slot>>;
+type Slots = foldhash::HashMap<String, Arc<Slot>>;
 
 /// The published state of one resource.
 pub(crate) struct Slot {

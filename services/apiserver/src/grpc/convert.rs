@@ -44,6 +44,7 @@ impl Caller {
                 command: None,
                 certificates: connection.map(|info| info.chain.to_vec()).unwrap_or_default(),
                 authorization: text("authorization"),
+                bearer_digest: None,
                 protocols: Vec::new(),
                 headers: headers
                     .iter()
@@ -58,6 +59,12 @@ impl Caller {
             traceparent: text("traceparent").and_then(|text| TraceParent::parse(&text)),
             session: text("kubectl-session"),
         }
+    }
+
+    /// Prepares for many requests.
+    pub(super) fn for_stream(mut self) -> Self {
+        self.credentials.bearer_digest = self.credentials.bearer().map(trireme_service::cache::digest);
+        self
     }
 
     pub(super) fn into_credentials(self) -> Credentials {
@@ -158,11 +165,11 @@ pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
 }
 
 /// The response to a unary request.
-pub(super) fn answer(Completion { context, outcome }: Completion) -> Result<api::Answer, Status> {
+pub(super) fn answer(Completion { context, outcome }: Completion, metadata_only: bool) -> Result<api::Answer, Status> {
     let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
     match outcome? {
         ApiResponse::Object(object) => {
-            (response.body, response.revision, response.cause) = self::object(&object.object);
+            (response.body, response.revision, response.cause) = self::object(&object.object, metadata_only);
             response.revision = response.revision.max(context.written_revision());
             response.code = u32::from(object.code);
         }
@@ -192,8 +199,9 @@ pub(super) fn answer(Completion { context, outcome }: Completion) -> Result<api:
 }
 
 /// The body, revision and cause of a response object.
-fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
+fn object(body: &ObjectBody, metadata_only: bool) -> (Bytes, i64, Option<api::Cause>) {
     match body {
+        ObjectBody::Stored(stored) if metadata_only => (stored.encode_metadata(), stored.revision, cause(stored)),
         ObjectBody::Stored(stored) => (body.encode_without_managed_fields(), stored.revision, cause(stored)),
         ObjectBody::Value(value) => {
             (body.encode_without_managed_fields(), i64::try_from(meta::revision(value)).unwrap_or(0), None)

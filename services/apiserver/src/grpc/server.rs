@@ -122,7 +122,7 @@ impl Resources for Service {
         let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
         let _buffer = call.extensions().get::<body_limit::Buffer>().cloned();
         let completion = self.serve(&caller, call.into_inner()).await?;
-        convert::answer(completion).map(Response::new).map_err(|rejection| convert::grpc_status(&rejection))
+        convert::answer(completion, false).map(Response::new).map_err(|rejection| convert::grpc_status(&rejection))
     }
 
     type ListStream = Pin<Box<dyn Stream<Item = Result<api::ListChunk, tonic::Status>> + Send>>;
@@ -161,7 +161,7 @@ impl Writes for Service {
     async fn submit(&self, call: Request<Streaming<Write>>) -> Reply<Self::SubmitStream> {
         let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
         let incoming = call.into_inner().take_until(self.shutdown.clone().cancelled_owned());
-        Ok(Response::new(writes::serve(self.engine.clone(), caller, incoming)))
+        Ok(Response::new(writes::serve(self.engine.clone(), caller.for_stream(), incoming)))
     }
 }
 

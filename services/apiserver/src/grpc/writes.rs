@@ -19,8 +19,12 @@ use super::convert::{self, Caller};
 use crate::pipeline::{Completion, Engine};
 
 pub(super) type Outcomes = BoxStream<'static, Result<Outcome, tonic::Status>>;
-/// A write's ID and its result, or why the stream ends.
-type Finished = Result<(u64, Result<Completion, Status>), tonic::Status>;
+
+struct Finished {
+    id: u64,
+    metadata_only: bool,
+    result: Result<Completion, Status>,
+}
 
 /// Serves writes until their stream ends. The outcomes end after those of the writes in progress.
 pub(super) fn serve(
@@ -40,14 +44,14 @@ pub(super) fn serve(
         }
     });
     // An object is copied only once the connection has room for it.
-    ReceiverStream::new(finished).map(|finished| finished.map(|(id, result)| outcome(id, result))).boxed()
+    ReceiverStream::new(finished).map(|finished| finished.map(outcome)).boxed()
 }
 
 async fn run(
     engine: &Engine,
     caller: &Caller,
     writes: impl Stream<Item = Result<Write, tonic::Status>>,
-    finished: &mpsc::Sender<Finished>,
+    finished: &mpsc::Sender<Result<Finished, tonic::Status>>,
 ) -> Result<(), tonic::Status> {
     let mut writes = std::pin::pin!(writes.fuse());
     let mut running = FuturesUnordered::new();
@@ -68,6 +72,7 @@ async fn run(
         };
         let too_many = |_| tonic::Status::aborted(format!("more than {MAX_WRITES_IN_FLIGHT} writes are in flight"));
         let slot = finished.try_reserve().map_err(too_many)?;
+        let metadata_only = message.metadata_only;
         let (write, canceller) = abortable(Box::pin(async move {
             let mut request = caller.build_request(message)?;
             if !request.info.is_mutating() {
@@ -78,16 +83,17 @@ async fn run(
         }));
         cancellers.insert(id, canceller);
         running.push(write.map(move |result| {
-            slot.send(Ok((id, result.unwrap_or_else(|_| Err(Status::timeout("the write was cancelled", 0))))));
+            let result = result.unwrap_or_else(|_| Err(Status::timeout("the write was cancelled", 0)));
+            slot.send(Ok(Finished { id, metadata_only, result }));
             id
         }));
     }
 }
 
-fn outcome(id: u64, result: Result<Completion, Status>) -> Outcome {
+fn outcome(Finished { id, metadata_only, result }: Finished) -> Outcome {
     let mut outcome = Outcome::default();
     outcome.id = id;
-    match result.and_then(convert::answer) {
+    match result.and_then(|completion| convert::answer(completion, metadata_only)) {
         Ok(answer) => outcome.answer = Some(answer),
         Err(status) => outcome.status = serde_json::to_vec(&status).unwrap_or_default().into(),
     }

@@ -14,6 +14,7 @@ use trireme_service::health::Health;
 use super::Handler;
 use super::audit::Audit;
 use super::commands::Commands;
+use super::fence::{CoverageCache, MAX_CACHED_LEASES};
 use super::limit::Limits;
 use super::memory::MemoryBudget;
 use super::startup::RolesReady;
@@ -66,6 +67,7 @@ pub(crate) struct Inner {
     pub(crate) memory: MemoryBudget,
     /// The work that the Pods of one template share.
     pub(super) templates: Templates,
+    pub(super) lease_coverage: CoverageCache,
     /// The audit policy and backends.
     pub(crate) audit: Option<Audit>,
     /// The server's health checks.
@@ -183,6 +185,7 @@ impl Engine {
                 limits: config.limits,
                 memory: MemoryBudget::default(),
                 templates: Templates::default(),
+                lease_coverage: CoverageCache::new(MAX_CACHED_LEASES),
                 audit: config.audit,
                 health: config.health,
                 delete_workers: config.delete_workers.max(1),

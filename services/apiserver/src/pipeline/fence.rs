@@ -10,6 +10,7 @@ use trireme_machinery::meta;
 use trireme_machinery::shard::{self, PART_ANNOTATION, Range, SELECTOR, SPLIT_ANNOTATION};
 use trireme_machinery::status::{self, Details, Reason, Status};
 use trireme_proto::resources::v1::Fence;
+use trireme_service::cache::LookupCache;
 
 use super::engine::Engine;
 use super::persist::Write;
@@ -18,6 +19,32 @@ use crate::types::{Context, Stored};
 
 /// The namespace of shard leases.
 const NAMESPACE: &str = "kube-system";
+
+/// More than the shards and parts of a large cluster.
+pub(super) const MAX_CACHED_LEASES: usize = 4096;
+
+/// The coverage of recent shard leases, by their uid and revision.
+pub(super) type CoverageCache = LookupCache<Coverage, (Box<str>, i64)>;
+
+/// The keys that a shard lease covers.
+#[derive(Clone, Copy)]
+pub(super) struct Coverage {
+    range: Range,
+    is_split: bool,
+    part: Option<u32>,
+}
+
+impl Coverage {
+    fn of(lease: &Stored) -> Result<Option<Self>, Status> {
+        let object = lease.value();
+        let Some(selector) = meta::annotation(&object, SELECTOR) else { return Ok(None) };
+        Ok(Some(Self {
+            range: selector.parse().map_err(|error| Status::internal(format!("{}: {error}", lease.name)))?,
+            is_split: meta::annotation(&object, SPLIT_ANNOTATION).is_some(),
+            part: meta::annotation(&object, PART_ANNOTATION).and_then(|part| part.parse().ok()),
+        }))
+    }
+}
 
 impl Engine {
     /// The key of a fence's shard lease.
@@ -31,25 +58,30 @@ impl Engine {
             // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
-        let annotations = lease.metadata_summary().annotations.unwrap_or_default();
         // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
-        let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
-        let range: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
+        let Some(Coverage { range, is_split, part }) = self.coverage(&lease)? else { return Ok(()) };
         let reject = |subject: String| {
             let reason = format!("shard lease {} covers {range}, which does not include {subject}", fence.claim);
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
         let key = fence.key.split_once('/');
-        if annotations.contains_key(SPLIT_ANNOTATION) {
-            let part = key.and_then(|(namespace, name)| shard::part(namespace, name));
-            if part != annotations.get(PART_ANNOTATION).and_then(|part| part.parse().ok()) {
-                return reject(format!("{}, a key of another part", fence.key));
-            }
+        if is_split && part != key.and_then(|(namespace, name)| shard::part(namespace, name)) {
+            return reject(format!("{}, a key of another part", fence.key));
         }
         match key {
             Some((namespace, _)) if !range.contains_key(namespace) => reject(fence.key.clone()),
             _ if !range.contains_key(shard_key(write)) => reject("the written object".to_owned()),
             _ => Ok(()),
+        }
+    }
+
+    fn coverage(&self, lease: &Stored) -> Result<Option<Coverage>, Status> {
+        let version = (lease.uid.clone(), lease.revision);
+        match self.lease_coverage.get(&version) {
+            None => {
+                Ok(Coverage::of(lease)?.inspect(|coverage| self.lease_coverage.put_without_ttl(version, *coverage)))
+            }
+            cached => Ok(cached),
         }
     }
 

@@ -127,6 +127,7 @@ fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Cred
         protocols.clear();
     }
     Credentials {
+        bearer_digest: None,
         command: None,
         protocols,
         certificates: peer.map(|peer| peer.certificates.to_vec()).unwrap_or_default(),

@@ -14,7 +14,7 @@ use super::legacy::{self, LegacyClaims};
 use crate::types::credentials::INVALID_TOKEN;
 use crate::types::user::{extra, quoted_list, service_account_groups, service_account_name};
 use crate::types::{Authenticated, Reader, UserInfo};
-use trireme_service::cache::LookupCache;
+use trireme_service::cache::{Digest, LookupCache};
 
 /// The allowed clock skew, and how long a token stays valid while its object is being deleted.
 const LEEWAY_SECONDS: i64 = 60;
@@ -60,13 +60,24 @@ impl ServiceAccountTokens {
         })
     }
 
-    /// Authenticates a token for one of the `requested` audiences (if empty, the API server's own).
-    pub(crate) fn authenticate(&self, token: &str, requested: &[String]) -> Result<Authenticated, String> {
-        self.authenticate_at(token, requested, crate::types::testing::now(&*self.reader).as_second())
+    /// Authenticates a token, given with its digest, for one of the `requested` audiences (if empty, the API server's own).
+    pub(crate) fn authenticate(
+        &self,
+        token: &str,
+        digest: Digest,
+        requested: &[String],
+    ) -> Result<Authenticated, String> {
+        self.authenticate_at(token, digest, requested, crate::types::testing::now(&*self.reader).as_second())
     }
 
-    fn authenticate_at(&self, token: &str, requested: &[String], now: i64) -> Result<Authenticated, String> {
-        let claims = match self.verified_claims(token) {
+    fn authenticate_at(
+        &self,
+        token: &str,
+        digest: Digest,
+        requested: &[String],
+        now: i64,
+    ) -> Result<Authenticated, String> {
+        let claims = match self.verified_claims(token, digest) {
             Err(_) if legacy::is_legacy(token) => return self.authenticate_legacy(token, requested, now),
             other => other?,
         };
@@ -97,7 +108,7 @@ impl ServiceAccountTokens {
             return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
         }
         let secret = self.reader.get(&self.secrets, &legacy.namespace, &legacy.secret);
-        let secret = secret.filter(|secret| secret.metadata_summary().deletion_timestamp.is_none());
+        let secret = secret.filter(|secret| !secret.is_deleting());
         let secret = secret.ok_or("Token has been invalidated")?.value();
         let stored = secret["data"]["token"].as_str().unwrap_or_default();
         // Comparing digests keeps the time taken from revealing the stored token.
@@ -110,8 +121,7 @@ impl ServiceAccountTokens {
     }
 
     /// Returns the claims of a token that this cluster issued.
-    fn verified_claims(&self, token: &str) -> Result<Arc<Claims>, String> {
-        let digest: [u8; 32] = Sha256::digest(token).into();
+    fn verified_claims(&self, token: &str, digest: Digest) -> Result<Arc<Claims>, String> {
         if let Some(claims) = self.verified.get(&digest) {
             return Ok(claims);
         }
@@ -159,7 +169,7 @@ impl ServiceAccountTokens {
         if *stored.uid != *reference.uid {
             return Err(BindingError::Replaced(stored.uid.to_string()));
         }
-        match stored.metadata_summary().deletion_timestamp {
+        match stored.deletion_timestamp() {
             Some(deleted) if deleted.as_second() < now - LEEWAY_SECONDS => Err(BindingError::Deleted),
             _ => Ok(()),
         }
@@ -202,6 +212,8 @@ fn user_info(claims: &Claims) -> Result<UserInfo, String> {
 mod tests {
     use serde_json::{Value, json};
 
+    use trireme_service::cache::digest;
+
     use super::*;
     use crate::auth::testing::Objects;
     use crate::tokens::keys::SigningKey;
@@ -224,14 +236,24 @@ mod tests {
         });
         let token = jwt::encode(&claims, &key).unwrap();
         for _ in 0..2 {
-            assert_eq!(verifier.authenticate_at(&token, &[], 1500).unwrap().user.name, "system:serviceaccount:ns:sa");
+            assert_eq!(
+                verifier.authenticate_at(&token, digest(&token), &[], 1500).unwrap().user.name,
+                "system:serviceaccount:ns:sa"
+            );
         }
-        assert!(verifier.authenticate_at(&token, &[], 3000).unwrap_err().contains("expired"));
-        assert!(verifier.authenticate_at(&token, &["others".to_owned()], 1500).unwrap_err().contains("audiences"));
+        assert!(verifier.authenticate_at(&token, digest(&token), &[], 3000).unwrap_err().contains("expired"));
+        assert!(
+            verifier
+                .authenticate_at(&token, digest(&token), &["others".to_owned()], 1500)
+                .unwrap_err()
+                .contains("audiences")
+        );
         let forged = token.replacen('.', "x.", 1);
-        assert!(verifier.authenticate_at(&forged, &[], 1500).is_err());
+        assert!(verifier.authenticate_at(&forged, digest(&forged), &[], 1500).is_err());
         objects.put(account("u2"));
-        assert!(verifier.authenticate_at(&token, &[], 1500).unwrap_err().contains("does not match claim"));
+        assert!(
+            verifier.authenticate_at(&token, digest(&token), &[], 1500).unwrap_err().contains("does not match claim")
+        );
     }
 
     #[test]
@@ -252,14 +274,19 @@ mod tests {
             let metadata = json!({"name": "s", "namespace": "ns"});
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"token": STANDARD.encode(token)}})
         };
-        let authenticate = |token: &str| verifier.authenticate_at(token, &[], 1500);
+        let authenticate = |token: &str| verifier.authenticate_at(token, digest(token), &[], 1500);
 
         assert_eq!(authenticate(&token).unwrap_err(), "Token has been invalidated");
         objects.put(secret("another"));
         assert_eq!(authenticate(&token).unwrap_err(), "Token does not match server's copy");
         objects.put(secret(&token));
         assert_eq!(authenticate(&token).unwrap().user.name, "system:serviceaccount:ns:sa");
-        assert!(verifier.authenticate_at(&token, &["others".to_owned()], 1500).unwrap_err().contains("audiences"));
+        assert!(
+            verifier
+                .authenticate_at(&token, digest(&token), &["others".to_owned()], 1500)
+                .unwrap_err()
+                .contains("audiences")
+        );
         objects.put(account("u2"));
         assert!(authenticate(&token).unwrap_err().contains("does not match claim"));
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use rustls_pki_types::CertificateDer;
+use trireme_service::cache::Digest;
 
 use super::UserInfo;
 
@@ -16,6 +17,8 @@ pub struct Credentials {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     /// The `Authorization` header.
     pub(crate) authorization: Option<String>,
+    /// The digest of the bearer token, if it was computed once for all requests of a stream.
+    pub(crate) bearer_digest: Option<Digest>,
     /// The subprotocols that a WebSocket request offers: the values of `Sec-WebSocket-Protocol`.
     pub(crate) protocols: Vec<String>,
     /// Names and values of the headers a front proxy may have set; may be all headers.

@@ -1,7 +1,6 @@
 //! An object in the watch cache: encoded once, served many times.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,16 +24,6 @@ pub(crate) struct TypeMeta {
     pub(crate) kind: String,
     /// The selectable fields other than name and namespace.
     pub(crate) field_names: Vec<String>,
-}
-
-/// The parts of an object's metadata that are needed for every client or worker request.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Summary {
-    /// Its deletion timestamp; `None` unless deletion was requested.
-    pub(crate) deletion_timestamp: Option<Timestamp>,
-    /// Its annotations.
-    pub(crate) annotations: Option<BTreeMap<String, String>>,
 }
 
 /// A version of an object. Immutable and shared.
@@ -84,23 +73,27 @@ impl Stored {
         value
     }
 
-    /// Returns part of the metadata without parsing the whole object.
-    pub(crate) fn metadata_summary(&self) -> Summary {
-        #[derive(Default, Deserialize)]
-        struct Object {
-            metadata: Summary,
-        }
-        serde_json::from_slice::<Object>(&self.body.read()).unwrap_or_default().metadata
+    /// Whether its JSON contains this text, which must need no escapes. If not, it has no such field, and need not be
+    /// parsed to find that out.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        str::from_utf8(&self.body.read()).is_ok_and(|body| body.contains(text))
     }
 
-    /// Whether its deletion was requested. Reads only the metadata.
+    /// Whether its deletion was requested.
     pub(crate) fn is_deleting(&self) -> bool {
+        self.deletion_timestamp().is_some()
+    }
+
+    /// Reads only the metadata.
+    pub(crate) fn deletion_timestamp(&self) -> Option<Timestamp> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Metadata {
             deletion_timestamp: Option<Timestamp>,
         }
-        serde_json::from_slice::<Metadata>(&self.metadata()).is_ok_and(|metadata| metadata.deletion_timestamp.is_some())
+        let metadata = self.metadata();
+        let text = str::from_utf8(&metadata).ok().filter(|text| text.contains("deletionTimestamp"))?;
+        serde_json::from_str::<Metadata>(text).ok()?.deletion_timestamp
     }
 
     /// The value of one of its kind's selectable fields.

@@ -35,7 +35,7 @@ pub(super) fn selecting(services: &Store<Service>, pod: &Pod) -> BTreeSet<Object
     labels.sort();
     let mut prefixes = vec![pod.metadata.namespace.clone().unwrap_or_default()];
     for (key, value) in labels {
-        let longer = prefixes.iter().map(|prefix| format!("{prefix},{key}={value}"));
+        let longer = prefixes.iter().map(|prefix| [prefix, ",", key, "=", value].concat());
         prefixes.extend(Vec::from_iter(longer.filter(|prefix| services.count_by_index(NAME, prefix) > 0)));
     }
     prefixes.into_iter().flat_map(|prefix| services.by_index(NAME, &(prefix + END))).map(|found| found.key()).collect()

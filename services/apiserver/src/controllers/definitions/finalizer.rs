@@ -77,7 +77,7 @@ impl Finalizer {
     /// Tries all deletions, then reports the first failure.
     async fn delete(&self, kind: &Arc<Kind>, objects: &[Arc<Stored>]) -> Result<(), Status> {
         let mut outcome = Ok(());
-        for object in objects.iter().filter(|object| object.metadata_summary().deletion_timestamp.is_none()) {
+        for object in objects.iter().filter(|object| !object.is_deleting()) {
             let (context, options) = (Context::internal(CHECK_NAME), json!({"preconditions": {"uid": object.uid}}));
             let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
             outcome = outcome.and(ignore_not_found(deleted));
