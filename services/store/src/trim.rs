@@ -16,8 +16,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Finishes every compaction on this member.
 pub(crate) async fn run(node: Node) {
-    let mut views = node.feed().views.clone();
-    while views.wait_for(|view| view.state.needs_trim()).await.is_ok() {
+    loop {
+        // Waiting on the views would wake a second thread for every write.
+        while !node.view().state.needs_trim() {
+            node.feed().needs_trim.notified().await;
+        }
         if let Err(error) = finish(&node).await {
             tracing::debug!(%error, "failed to free compacted versions; retrying");
             tokio::time::sleep(RETRY_DELAY).await;

@@ -18,6 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::json;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use trireme_service::actor;
 use trireme_telemetry::TraceParent;
@@ -27,6 +28,7 @@ use crate::clock::Clock;
 use crate::error::Error;
 use crate::object::TypedResource;
 use crate::params::{Patch, PatchParams, PostParams};
+use crate::runtime::offload;
 use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
@@ -65,7 +67,13 @@ impl EventRecorder {
                 host: Some(host.to_owned()).filter(|h| !h.is_empty()),
             },
         };
-        let create = move |queue| Writer { queue, sink: sink.clone(), correlator: LazyLock::new(Correlator::default) };
+        let runtime = Handle::current();
+        let create = move |queue| Writer {
+            queue,
+            runtime: runtime.clone(),
+            sink: sink.clone(),
+            correlator: LazyLock::new(Correlator::default),
+        };
         let sender = queue::spawn_writer(tasks, create);
         Self { sender, clock: clock.clone() }
     }
@@ -105,6 +113,7 @@ struct Update {
 struct Writer {
     queue: Queue<Message>,
     sink: Sink,
+    runtime: Handle,
     /// Most recorders never record an event, and so never allocate its caches.
     correlator: LazyLock<Correlator>,
 }
@@ -139,7 +148,8 @@ impl Handler<Dequeued> for Writer {
             }
             written
         };
-        context.wait(write_all.into_actor(self).map(|written, writer, _| {
+        // On the threads of the connection, so that no write has to wake this one.
+        context.wait(offload(&self.runtime, write_all).into_actor(self).map(|written, writer, _| {
             for (update, name) in written {
                 writer.correlator.record_written(&update.key, &update.correlation, name);
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use trireme_proto::raft::v1 as pb;
 use trireme_service::tasks;
 use trireme_telemetry::attributes::REVISION;
@@ -53,6 +53,8 @@ pub(crate) struct ChangeFeed {
     pub views: watch::Receiver<Arc<View>>,
     /// Revisions as they are applied.
     pub recent: broadcast::Sender<Arc<AppliedRevision>>,
+    /// Notified after each view that has compacted versions left to free.
+    pub needs_trim: Arc<Notify>,
 }
 
 /// The state machine.
@@ -62,6 +64,7 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     views: watch::Sender<Arc<View>>,
     recent: broadcast::Sender<Arc<AppliedRevision>>,
+    needs_trim: Arc<Notify>,
     store: SnapshotStore,
     damaged: Vec<DamagedSnapshot>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
@@ -77,9 +80,10 @@ impl StateMachine {
         let applied = meta.last_log_id;
         let (views, views_rx) = watch::channel(Arc::new(view_of(&state, applied)));
         let recent = broadcast::Sender::new(RECENT_REVISIONS);
-        let feed = ChangeFeed { views: views_rx, recent: recent.clone() };
+        let needs_trim = Arc::new(Notify::new());
+        let feed = ChangeFeed { views: views_rx, recent: recent.clone(), needs_trim: needs_trim.clone() };
         let membership = meta.last_membership;
-        Ok((Self { state, applied, membership, views, recent, store, damaged, traced_until: 0 }, feed))
+        Ok((Self { state, applied, membership, views, recent, needs_trim, store, damaged, traced_until: 0 }, feed))
     }
 
     /// The last applied entry.
@@ -125,6 +129,9 @@ impl StateMachine {
 
     fn publish(&self) {
         self.views.send_replace(Arc::new(view_of(&self.state, self.applied)));
+        if self.state.needs_trim() {
+            self.needs_trim.notify_one();
+        }
     }
 }
 

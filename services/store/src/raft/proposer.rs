@@ -12,22 +12,25 @@ use super::types::{Batch, Proposal, Raft};
 use crate::error::Error;
 
 /// The number of entries in flight: one is written locally while the previous one is replicated.
-const MAX_IN_FLIGHT: u32 = 2;
+const MAX_IN_FLIGHT: usize = 2;
 
 /// Runs until the queue is closed.
 pub(super) async fn run(raft: Raft, mut batches: Batches) {
-    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT as usize));
+    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let server_metrics = raft.server_metrics();
     let batch_commands = metrics::histogram!("trireme_store_batch_commands");
     while batches.ready().await {
-        // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
-        let needed = if has_one_voter(&server_metrics.borrow().membership_config) { MAX_IN_FLIGHT } else { 1 };
-        let Ok(permit) = permits.clone().acquire_many_owned(needed).await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (proposals, responders) = batches.take();
         if proposals.is_empty() {
             continue;
         }
         batch_commands.record(proposals.len() as f64);
+        // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
+        if has_one_voter(&server_metrics.borrow().membership_config) {
+            write(&raft, proposals, responders).await;
+            continue;
+        }
         let raft = raft.clone();
         tasks::detach(async move {
             write(&raft, proposals, responders).await;
