@@ -1,11 +1,15 @@
 //! Discovers the resources that an API server serves.
 
+use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use serde::Deserialize;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::object::ApiResource;
+
+/// The number of groups that are requested at once.
+const MAX_IN_FLIGHT: usize = 32;
 
 /// A resource and its supported verbs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,15 +85,21 @@ impl Client {
             let core: Resources = self.get_json("/api/v1").await?;
             add_resources(&mut discovery, "", "v1", core);
             let groups: Groups = self.get_json("/apis").await?;
-            for group in groups.groups {
+            let mut requests = Vec::new();
+            for group in &groups.groups {
                 // A resource that the preferred version lacks is taken from another one.
                 let preferred = &group.preferred_version;
                 let others = group.versions.iter().filter(|v| v.version != preferred.version);
                 for version in std::iter::once(preferred).chain(others) {
-                    match self.get_json::<Resources>(&format!("/apis/{}", version.group_version)).await {
-                        Ok(resources) => add_resources(&mut discovery, &group.name, &version.version, resources),
-                        Err(error) => discovery.failed.push((version.group_version.clone(), error.to_string())),
-                    }
+                    let path = format!("/apis/{}", version.group_version);
+                    requests.push(async move { (group, version, self.get_json::<Resources>(&path).await) });
+                }
+            }
+            let mut responses = futures::stream::iter(requests).buffered(MAX_IN_FLIGHT);
+            while let Some((group, version, response)) = responses.next().await {
+                match response {
+                    Ok(resources) => add_resources(&mut discovery, &group.name, &version.version, resources),
+                    Err(error) => discovery.failed.push((version.group_version.clone(), error.to_string())),
                 }
             }
             Ok(discovery)

@@ -34,7 +34,7 @@ const UPSTREAM_BUCKETS: &[(&str, &[f64])] = &[
 ];
 
 /// How often histograms are aggregated. Until then they retain every sample, whether or not the metrics are scraped.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 

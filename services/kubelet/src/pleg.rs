@@ -1,7 +1,7 @@
 //! The Pod lifecycle event generator (PLEG): relists the runtime every second, and watches its events if it supports
-//! them.
+//! them. Relists are rarer while no exit can go unnoticed: the runtime has no sandbox, or its events work.
 
-use crate::cri::{Cri, names};
+use crate::cri::{Activity, Cri, names};
 use crate::error::{Error, Result};
 use crate::runtime_health::Condition;
 use actix::{
@@ -10,9 +10,10 @@ use actix::{
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Interval, MissedTickBehavior};
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 use trireme_proto::runtime::v1::{self as pb, ContainerEventResponse};
@@ -24,6 +25,7 @@ pub use crate::compat::pleg::*;
 pub type ChangedPods = BTreeSet<String>;
 
 const RELIST_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// The retry interval of a failed event stream.
 const EVENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -32,17 +34,12 @@ pub type LastRelist = watch::Receiver<Option<Instant>>;
 
 /// Relists the runtime periodically.
 pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
-    let create = move || {
-        let mut ticks = tokio::time::interval(RELIST_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Relister {
-            cri: cri.clone(),
-            changed: changed.clone(),
-            last_relist: last_relist.clone(),
-            previous: Snapshot::new(),
-            last_started: None,
-            ticks,
-        }
+    let create = move || Relister {
+        cri: cri.clone(),
+        changed: changed.clone(),
+        last_relist: last_relist.clone(),
+        previous: Snapshot::new(),
+        last_started: None,
     };
     actor::spawn("pleg", create, Limits::default()).stopped().await;
 }
@@ -58,7 +55,6 @@ struct Relister {
     last_relist: watch::Sender<Option<Instant>>,
     previous: Snapshot,
     last_started: Option<Instant>,
-    ticks: Interval,
 }
 
 #[derive(Message)]
@@ -69,7 +65,7 @@ impl Actor for Relister {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        actor::poll_inputs(ctx, |relister, cx| relister.ticks.poll_tick(cx).map(|_| Relist));
+        ctx.notify(Relist);
     }
 }
 
@@ -87,7 +83,7 @@ impl Handler<Relist> for Relister {
             metrics::histogram!("kubelet_pleg_relist_duration_seconds").record(started.elapsed());
             outcome
         };
-        ctx.wait(relist.into_actor(self).map(|outcome, relister, ctx| match outcome {
+        ctx.wait(relist.into_actor(self).map(move |outcome, relister, ctx| match outcome {
             (Ok(current), Ok(permit)) => {
                 relister.last_relist.send_replace(Some(Instant::now()));
                 let changes = difference(&relister.previous, &current);
@@ -95,11 +91,24 @@ impl Handler<Relist> for Relister {
                 if !changes.is_empty() {
                     permit.send(changes);
                 }
+                let due = next_relist(relister.cri.activity.clone(), relister.previous.is_empty(), started.into());
+                ctx.spawn(due.into_actor(relister).map(|(), _, ctx| ctx.notify(Relist)));
             }
-            (Err(error), Ok(_)) => tracing::warn!(%error, "failed to relist containers"),
+            (Err(error), Ok(_)) => {
+                tracing::warn!(%error, "failed to relist containers");
+                ctx.notify_later(Relist, RELIST_INTERVAL);
+            }
             (_, Err(_closed)) => ctx.stop(),
         }));
     }
+}
+
+/// Waits until the relist after a successful one is due.
+async fn next_relist(activity: Arc<Activity>, is_empty: bool, started: tokio::time::Instant) {
+    if is_empty || activity.has_events.load(Ordering::Relaxed) {
+        let _unchanged = tokio::time::timeout_at(started + IDLE_RELIST_INTERVAL, activity.changed.notified()).await;
+    }
+    tokio::time::sleep_until(started + RELIST_INTERVAL).await;
 }
 
 async fn snapshot(cri: &Cri) -> Result<Snapshot> {
@@ -152,7 +161,27 @@ impl EventSource for Cri {
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>> {
         let call = "GetContainerEvents";
         let events = self.container_events().await?;
-        Ok(Box::pin(events.map(move |event| event.map_err(|status| Error::Cri { call, status: Box::new(status) }))))
+        let stream = OpenStream(self.activity.clone());
+        Ok(Box::pin(events.map(move |event| {
+            stream.report(event.is_ok());
+            event.map_err(|status| Error::Cri { call, status: Box::new(status) })
+        })))
+    }
+}
+
+/// Reports whether a stream of events works, until it is dropped.
+struct OpenStream(Arc<Activity>);
+
+impl OpenStream {
+    fn report(&self, has_events: bool) {
+        self.0.has_events.store(has_events, Ordering::Relaxed);
+        self.0.changed.notify_one();
+    }
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.report(false);
     }
 }
 
@@ -271,5 +300,25 @@ mod tests {
     async fn event_support_is_checked_again_after_an_outage() {
         assert_eq!(calls(false, 2).await, ["version", "events", "version", "events"]);
         assert_eq!(calls(true, 1).await, ["version", "version"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn relists_are_rare_only_while_no_exit_can_go_unnoticed() {
+        let activity = Arc::new(Activity::default());
+        let seconds = async |is_empty| {
+            let started = tokio::time::Instant::now();
+            next_relist(activity.clone(), is_empty, started).await;
+            started.elapsed().as_secs()
+        };
+        assert_eq!([seconds(false).await, seconds(true).await], [1, 10]);
+        let stream = OpenStream(activity.clone());
+        assert_eq!(seconds(false).await, 1, "the stream has delivered nothing");
+        stream.report(true);
+        assert_eq!([seconds(false).await, seconds(false).await], [1, 10]);
+        let end_stream = async {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            drop(stream);
+        };
+        assert_eq!([tokio::join!(seconds(false), end_stream).0, seconds(false).await], [3, 1]);
     }
 }

@@ -15,7 +15,7 @@ use crate::kubelet::KubeletClient;
 use crate::objects::Node;
 use crate::samples::Samples;
 
-/// How often the scraper checks which nodes are due.
+/// The shortest interval between checks for nodes that are due.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// A failed scrape is retried this soon, so that a node that starts does not wait a whole interval.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -51,10 +51,16 @@ struct Target {
 }
 
 impl Target {
-    fn is_due(&self, resolution: Duration) -> bool {
+    /// Zero during a scrape, since the time depends on its outcome.
+    fn time_until_due(&self, resolution: Duration) -> Duration {
         let interval = if self.is_failing { resolution.min(RETRY_DELAY) } else { resolution };
+        let started = self.last_started.filter(|_| !self.is_in_flight);
+        started.map_or(Duration::ZERO, |started| interval.saturating_sub(started.elapsed()))
+    }
+
+    fn is_due(&self, resolution: Duration) -> bool {
         // Rounds to the nearest tick; otherwise jitter would add a whole one to most intervals.
-        !self.is_in_flight && self.last_started.is_none_or(|started| started.elapsed() + TICK_INTERVAL / 2 >= interval)
+        !self.is_in_flight && self.time_until_due(resolution) <= TICK_INTERVAL / 2
     }
 }
 
@@ -81,6 +87,9 @@ impl<S: Source> Scraper<S> {
             self.scrape(node, context);
         }
         metrics::gauge!("metrics_server_scraped_nodes").set(self.histories.len() as f64);
+        // Without a known node, the first is expected soon.
+        let wait = self.targets.values().map(|target| target.time_until_due(self.resolution)).min();
+        context.run_later(wait.unwrap_or_default().clamp(TICK_INTERVAL, RETRY_DELAY), Self::tick);
     }
 
     fn forget_deleted_nodes(&mut self) {
@@ -132,7 +141,7 @@ impl<S: Source> Actor for Scraper<S> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        context.run_interval(TICK_INTERVAL, Self::tick);
+        context.run_later(TICK_INTERVAL, Self::tick);
     }
 }
 

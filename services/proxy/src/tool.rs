@@ -1,9 +1,11 @@
 //! Runs an external command, writing its input while reading its output, under one timeout.
 
-use std::io::{Error, ErrorKind};
+use std::fs::File;
+use std::io::{Error, ErrorKind, Read as _, Seek as _};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -15,10 +17,12 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// The command cannot be run, or timed out ([`ErrorKind::TimedOut`]). Its exit status is in the output.
 pub(crate) async fn run(binary: &str, args: &[&str], input: &str, timeout: Duration) -> Result<Output, Error> {
+    // nft writes each word of a table on its own, and on a pipe each would wake this thread.
+    let mut stdout = File::from(memfd_create(c"stdout", MFdFlags::MFD_CLOEXEC)?);
     let mut child = Command::new(binary)
         .args(args)
         .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
+        .stdout(stdout.try_clone()?)
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
@@ -30,9 +34,12 @@ pub(crate) async fn run(binary: &str, args: &[&str], input: &str, timeout: Durat
         }
     };
     let exchange = async { tokio::join!(write, child.wait_with_output()).1 };
-    tokio::time::timeout(timeout, exchange)
+    let mut output = tokio::time::timeout(timeout, exchange)
         .await
-        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{binary}: timed out after {timeout:?}")))?
+        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{binary}: timed out after {timeout:?}")))??;
+    stdout.rewind()?;
+    stdout.read_to_end(&mut output.stdout)?;
+    Ok(output)
 }
 
 /// The start of a command's error output, on one line. nft repeats the offending rule, which can be very long.

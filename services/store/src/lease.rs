@@ -19,7 +19,7 @@ use crate::mvcc::Lease;
 use crate::raft::Node;
 
 const MAILBOX_CAPACITY: usize = 1024;
-/// The interval between checks for expired leases, as in etcd.
+/// The shortest interval between checks for expired leases, as in etcd.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before a revocation is retried.
 const REVOKE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -106,6 +106,23 @@ impl Lessor {
         }
     }
 
+    /// Revokes expired leases. Unless one is about to expire, the next check waits for a change.
+    fn check(&mut self, context: &mut Context<Self>) {
+        let changed = self.node.next_change();
+        self.sync();
+        self.revoke_expired(context);
+        let earliest = Instant::now() + EXPIRY_CHECK_INTERVAL;
+        let expiry = self.deadlines.values().map(|deadline| deadline.at).min();
+        let due = async move {
+            match expiry {
+                Some(expiry) => drop(tokio::time::timeout_at(expiry, changed).await),
+                None => changed.await,
+            }
+            tokio::time::sleep_until(earliest).await;
+        };
+        context.spawn(due.into_actor(self).map(|(), lessor, context| lessor.check(context)));
+    }
+
     fn revoke_expired(&mut self, context: &mut Context<Self>) {
         while let Ok(permit) = self.revocations.clone().try_acquire_owned()
             && let Some(revoke) = self.next_expired()
@@ -151,10 +168,7 @@ impl Actor for Lessor {
         // Wait for the previous instance's revocations, or this one could renew a lease that is about to be revoked.
         let drained = self.revocations.clone().acquire_many_owned(MAX_REVOCATIONS);
         context.wait(drained.into_actor(self).map(|_, _, _| ()));
-        context.run_interval(EXPIRY_CHECK_INTERVAL, |lessor, context| {
-            lessor.sync();
-            lessor.revoke_expired(context);
-        });
+        context.run_later(EXPIRY_CHECK_INTERVAL, Self::check);
     }
 }
 

@@ -4,32 +4,48 @@
 //! message names the previous revision and heads name the latest, so subscribers detect the gap and read it from the
 //! store.
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext as _, Context, StreamHandler, WrapFuture as _};
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, StreamHandler, WrapFuture as _};
+use tokio::time::Instant;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use trireme_bus::{Bus, BusMessage, HEAD_INTERVAL, Head};
-use trireme_service::actor::{self, Address, Limits};
+use trireme_service::actor::{self, Address, Limits, Timer};
 use trireme_telemetry::TraceParent;
 
 use crate::raft::{AppliedRevision, Node};
+
+/// How often an unchanged head is repeated. Subscribers give up on the bus after a second without one.
+const IDLE_HEAD_INTERVAL: Duration = Duration::from_millis(700);
 
 pub(crate) struct Publisher {
     node: Node,
     bus: Bus,
     /// The maximum age of the last quorum confirmation of leadership.
     election_timeout: Duration,
-    /// The revision of the head that the previous tick published, if it did.
-    previous_head: Option<i64>,
+    next_head: Timer,
+    /// Runs from a revision until the head that reveals its loss.
+    unconfirmed: Timer,
 }
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct HeadDue;
 
 impl Publisher {
     /// Publishes until the address is dropped.
     pub(crate) fn start(node: Node, bus: Bus, election_timeout: Duration) -> Address<Self> {
         actor::spawn(
             "publisher",
-            move || Self { node: node.clone(), bus: bus.clone(), election_timeout, previous_head: None },
+            move || Self {
+                node: node.clone(),
+                bus: bus.clone(),
+                election_timeout,
+                next_head: Timer::default(),
+                unconfirmed: Timer::default(),
+            },
             Limits::default(),
         )
     }
@@ -41,11 +57,6 @@ impl Publisher {
             return;
         }
         let view = self.node.view();
-        // An unchanged head is repeated on every second tick, which is still twice within the subscribers' timeout.
-        if self.previous_head.take() == Some(view.state.revision) {
-            return;
-        }
-        self.previous_head = Some(view.state.revision);
         let head = Head {
             cluster_id: self.node.cluster_id(),
             incarnation: view.state.incarnation.to_string(),
@@ -81,7 +92,20 @@ impl Actor for Publisher {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.add_stream(BroadcastStream::new(self.node.feed().recent.subscribe()));
-        context.run_interval(HEAD_INTERVAL, Self::publish_head);
+        self.unconfirmed.start(HEAD_INTERVAL);
+        actor::poll_inputs(context, |publisher, cx| {
+            let is_due = publisher.unconfirmed.poll_expired(cx) || publisher.next_head.poll_expired(cx);
+            if is_due { Poll::Ready(HeadDue) } else { Poll::Pending }
+        });
+    }
+}
+
+impl Handler<HeadDue> for Publisher {
+    type Result = ();
+
+    fn handle(&mut self, _: HeadDue, context: &mut Context<Self>) {
+        self.next_head.set(Some(Instant::now() + IDLE_HEAD_INTERVAL));
+        self.publish_head(context);
     }
 }
 
@@ -90,6 +114,7 @@ type Revision = Result<Arc<AppliedRevision>, BroadcastStreamRecvError>;
 
 impl StreamHandler<Revision> for Publisher {
     fn handle(&mut self, revision: Revision, context: &mut Context<Self>) {
+        self.unconfirmed.start(HEAD_INTERVAL);
         match revision {
             Ok(applied) => actor::timed(|| self.publish_revision(&applied, context)),
             Err(BroadcastStreamRecvError::Lagged(missed)) => {

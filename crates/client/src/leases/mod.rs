@@ -104,7 +104,7 @@ impl ShardLease {
                 return Box::new(Election::new(&client, settings.clone(), identity.clone(), shared));
             }
             let records = ApiRecords::new(&client, &settings, rate.clone());
-            let manager = LeaseManager::new(records, &settings, identity.clone(), shared);
+            let manager = LeaseManager::new(records, &settings, identity.clone(), shared).aligned();
             Box::new(if restarted { manager.restarted() } else { manager })
         };
         let actor = LeaseActor::spawn(lease.names.group(), shared, create);

@@ -12,7 +12,9 @@ pub(crate) use transport::traced_request;
 use crate::error::{Error, Result};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tonic::{Response, Status};
 use tracing::Instrument as _;
 use transport::Services;
@@ -30,6 +32,16 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 pub struct Cri {
     services: Services,
     identity: Arc<Identity>,
+    pub(crate) activity: Arc<Activity>,
+}
+
+/// What is known of changes in the runtime without listing it.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    /// Notified after each call that changes something, each event, and the end of the events.
+    pub(crate) changed: Notify,
+    /// Whether a stream of events is open, and has delivered one.
+    pub(crate) has_events: AtomicBool,
 }
 
 /// The name and version of a runtime.
@@ -104,14 +116,18 @@ impl Cri {
                 _ => unavailable(transport::root_cause(&status)),
             })?
             .into_inner();
-        Ok(Self { services, identity: Arc::new(Identity::from_response(response)) })
+        Ok(Self { services, identity: Arc::new(Identity::from_response(response)), activity: Arc::default() })
     }
 
     /// A client whose runtime is unavailable.
     #[cfg(test)]
     pub(crate) fn unavailable() -> Self {
         let services = Services::new("unix:///run/no-runtime-is-here.sock").expect("valid socket path");
-        Self { services, identity: Arc::new(Identity { name: "absent".into(), version: "0".into() }) }
+        Self {
+            services,
+            identity: Arc::new(Identity { name: "absent".into(), version: "0".into() }),
+            activity: Arc::default(),
+        }
     }
 
     /// Name and version of the runtime.
@@ -158,6 +174,7 @@ impl Cri {
     {
         span.attribute(RPC_METHOD, method);
         let response = self.call(method, timeout, future).instrument(span.clone()).await;
+        self.activity.changed.notify_one();
         if let Err(error) = &response {
             span.fail(error.to_string());
         }

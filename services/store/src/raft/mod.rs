@@ -247,6 +247,20 @@ impl Node {
         self.0.feed.views.borrow().clone()
     }
 
+    /// Returns after this member has applied a further entry, or its role has changed.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
+        let mut views = self.0.feed.views.clone();
+        let mut roles = self.raft().server_metrics();
+        views.mark_unchanged();
+        roles.mark_unchanged();
+        async move {
+            tokio::select! {
+                _ = views.changed() => {}
+                _ = roles.changed() => {}
+            }
+        }
+    }
+
     /// The channels of views and applied revisions.
     pub(crate) fn feed(&self) -> &ChangeFeed {
         &self.0.feed

@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -69,6 +69,8 @@ pub(super) struct LeaseManager<R> {
     unconfirmed_since: Option<Instant>,
     /// When the records were last read.
     last_read: Instant,
+    /// A time at which other processes start a round too.
+    common_round: Option<Instant>,
     snapshot: Arc<GroupSnapshot>,
     expiry_tracker: ExpiryTracker,
     /// When each free lease was first seen free.
@@ -122,6 +124,7 @@ impl<R: RecordStore> LeaseManager<R> {
             renewed_at: Instant::now(),
             unconfirmed_since: None,
             last_read: Instant::now(),
+            common_round: None,
             snapshot: Arc::default(),
             expiry_tracker: ExpiryTracker::new(settings.duration),
             free_since: BTreeMap::new(),
@@ -135,6 +138,13 @@ impl<R: RecordStore> LeaseManager<R> {
         let renewed_at = self.renewed_at.checked_sub(self.duration).unwrap_or(self.renewed_at);
         let shards = self.shared.state.borrow().shards();
         Self { restarted: true, renewed_at, shards, ..self }
+    }
+
+    /// Moves the rounds toward multiples of the interval on the wall clock. The renewals of an idle cluster's components
+    /// then arrive together, and share their disk syncs and wake-ups.
+    pub(super) fn aligned(self) -> Self {
+        let since_round = remainder(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), self.renew_interval());
+        Self { common_round: Instant::now().checked_sub(since_round), ..self }
     }
 
     /// The renewal interval, which is also the timeout of a call.
@@ -180,7 +190,9 @@ impl<R: RecordStore> LeaseManager<R> {
         // A worker with all leases need not watch for expiries.
         let holds_all = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
         let interval = if holds_all { self.renew_interval() } else { self.poll_interval() };
-        let next_poll = (self.last_read + interval).max(now + interval / 4);
+        let since_common =
+            self.common_round.filter(|_| holds_all).map_or(Duration::ZERO, |round| self.last_read - round);
+        let next_poll = (self.last_read + aligning_interval(since_common, interval)).max(now + interval / 4);
         let overdue =
             self.free_since.iter().map(|(id, since)| *since + self.grace_period(*id)).filter(|at| *at > now).min();
         [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(next_poll, Instant::min)
@@ -219,6 +231,15 @@ impl<R: RecordStore> LeaseManager<R> {
     fn record_move(&self, kind: &'static str) {
         metrics::counter!("trireme_claims_moves_total", "claims" => self.group.clone(), "how" => kind).increment(1);
     }
+}
+
+/// The time from a round to the next. It is never longer than `interval`, nor so short that no renewal is due.
+fn aligning_interval(since_common_round: Duration, interval: Duration) -> Duration {
+    interval - remainder(since_common_round, interval).min(interval / 16)
+}
+
+fn remainder(time: Duration, interval: Duration) -> Duration {
+    Duration::from_nanos_u128(time.as_nanos() % interval.as_nanos())
 }
 
 /// Runs a call with a timeout.

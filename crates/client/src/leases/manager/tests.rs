@@ -77,3 +77,18 @@ async fn rebalances_only_if_the_imbalance_persists() {
     manager.rebalance(&pool(20));
     assert!(manager.handover.is_some());
 }
+
+#[test]
+fn rounds_align_without_delaying_or_skipping_a_renewal() {
+    let interval = Duration::from_secs(2);
+    let latency = Duration::from_millis(3);
+    for start in (0..2000).step_by(97) {
+        let mut round = Duration::from_millis(start);
+        for _ in 0..20 {
+            let wait = super::aligning_interval(round, interval);
+            assert!((interval * 9 / 10..=interval).contains(&wait));
+            round += wait + latency;
+        }
+        assert_eq!(super::remainder(round, interval), latency);
+    }
+}

@@ -30,6 +30,7 @@ pub(super) struct Router {
     health: Health,
     /// The routes in the kernel. An empty set of next hops means that the kernel's route is unknown.
     applied: Routes,
+    is_checking: bool,
 }
 
 /// Changes a load balancer, and returns when the kernel has its route.
@@ -73,6 +74,7 @@ impl Router {
             load_balancers: BTreeMap::new(),
             health: Health::default(),
             applied: Routes::new(),
+            is_checking: false,
         };
         Ok(actor::spawn("router", create, Limits::default()))
     }
@@ -107,23 +109,29 @@ impl Router {
             if let Err(error) = this.apply() {
                 tracing::warn!(error = format!("{error:#}"), "failed to apply health check results; retrying");
             }
-            context.run_later(CHECK_INTERVAL, Self::check);
+            this.is_checking = false;
+            this.schedule_check(context);
         }));
+    }
+
+    /// The rounds pause while there is no load balancer and no route.
+    fn schedule_check(&mut self, context: &mut actix::Context<Self>) {
+        let has_work = !self.load_balancers.is_empty() || !self.applied.is_empty();
+        if has_work && !self.is_checking {
+            self.is_checking = true;
+            context.run_later(CHECK_INTERVAL, Self::check);
+        }
     }
 }
 
 impl Actor for Router {
     type Context = actix::Context<Self>;
-
-    fn started(&mut self, context: &mut Self::Context) {
-        self.check(context);
-    }
 }
 
 impl Handler<Change> for Router {
     type Result = AtomicResponse<Self, anyhow::Result<()>>;
 
-    fn handle(&mut self, change: Change, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, change: Change, context: &mut Self::Context) -> Self::Result {
         match change {
             Change::Set { uid, address, backends } => {
                 self.load_balancers.insert(uid, (address, backends));
@@ -135,6 +143,7 @@ impl Handler<Change> for Router {
                 self.load_balancers.remove(&uid);
             }
         }
+        self.schedule_check(context);
         // New backends are checked first, so that a restart does not move established connections to other nodes.
         let unchecked = self.backends().into_iter().filter(|backend| !self.health.contains(backend)).collect();
         AtomicResponse::new(Box::pin(health::check_all(unchecked).into_actor(self).map(|results, this, _| {
@@ -147,7 +156,7 @@ impl Handler<Change> for Router {
 impl Handler<Retain> for Router {
     type Result = anyhow::Result<()>;
 
-    fn handle(&mut self, Retain { uids, mut addresses }: Retain, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, Retain { uids, mut addresses }: Retain, context: &mut Self::Context) -> Self::Result {
         self.load_balancers.retain(|uid, _| uids.contains(uid));
         for (address, _) in self.load_balancers.values() {
             addresses.remove(address);
@@ -155,6 +164,7 @@ impl Handler<Retain> for Router {
         let rewritable = kernel::routed(self.pool)?.into_iter().filter(|address| !addresses.contains(address));
         self.applied =
             self.applied.keys().copied().chain(rewritable).map(|address| (address, BTreeSet::new())).collect();
+        self.schedule_check(context);
         self.apply()
     }
 }

@@ -78,7 +78,9 @@ impl Node {
     /// Returns once this member has been removed from the cluster. The leader stops replicating to a member as it
     /// removes it, so a member that has no contact with a leader has to query the others.
     pub(crate) async fn wait_removed(&self) {
+        let mut metrics = self.raft().server_metrics();
         loop {
+            drop(metrics.wait_for(|it| !it.state.is_leader() || it.current_leader != Some(self.id())).await);
             tokio::time::sleep(self.0.settings.election_timeout).await;
             if self.0.leader_contacted.swap(false, Ordering::Relaxed) || self.cluster_status().is_leader {
                 continue;
