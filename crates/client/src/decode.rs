@@ -16,7 +16,7 @@ const ZERO_TIME: &str = "0001-01-01T00:00:00.000000Z";
 /// # Errors
 /// The body is not the JSON of a `T`.
 pub fn decode<T: DeserializeOwned>(expected: &str, body: &[u8]) -> Result<T, Error> {
-    let parse = |body: &[u8]| trireme_codecs::decode(deep::deserializer(body));
+    let parse = |body: &[u8]| trireme_codecs::decode_text(deep::text_deserializer(body)?);
     let retry = |error| without_nulls(body).map_or(Err(error), |repaired| parse(&repaired));
     parse(body).or_else(retry).map_err(|error| Error::decode(expected, error))
 }
@@ -31,7 +31,7 @@ pub(crate) fn decode_name(body: &[u8]) -> Option<String> {
     struct Metadata {
         name: String,
     }
-    Some(serde_json::from_slice::<Object>(body).ok()?.metadata.name)
+    Some(serde_json::from_str::<Object>(str::from_utf8(body).ok()?).ok()?.metadata.name)
 }
 
 /// The same document without its `null` members, which Go reads as zero values and k8s-openapi rejects in some places,

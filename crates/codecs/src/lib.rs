@@ -10,13 +10,26 @@ use std::hint::black_box;
 
 use k8s_openapi::api::{apps, batch, coordination, core, discovery, policy, storage};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Deserializer, de::SliceRead};
+use serde_json::{
+    Deserializer,
+    de::{SliceRead, StrRead},
+};
 
 /// Decodes the whole input as a `T`.
 ///
 /// # Errors
 /// The input is not the JSON of a `T`.
 #[inline(never)]
+pub fn decode_text<T: DeserializeOwned>(mut input: Deserializer<StrRead<'_>>) -> serde_json::Result<T> {
+    let value = T::deserialize(&mut input)?;
+    input.end()?;
+    Ok(value)
+}
+
+/// Like [`decode_text`], but slower, and without shared instances.
+///
+/// # Errors
+/// The input is not the JSON of a `T`.
 pub fn decode<T: DeserializeOwned>(mut input: Deserializer<SliceRead<'_>>) -> serde_json::Result<T> {
     let value = T::deserialize(&mut input)?;
     input.end()?;
@@ -66,5 +79,5 @@ pub fn instantiate() {
 }
 
 fn instantiate_kind<T: Clone + Serialize + DeserializeOwned>() {
-    black_box([decode::<T> as *const (), encode::<T> as *const (), clone::<T> as *const ()]);
+    black_box([decode_text::<T> as *const (), encode::<T> as *const (), clone::<T> as *const ()]);
 }

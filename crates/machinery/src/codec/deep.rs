@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 use serde_json::Deserializer;
-use serde_json::de::SliceRead;
+use serde_json::de::{SliceRead, StrRead};
 
 use super::MAX_RETAINED_DEPTH;
 
@@ -32,6 +32,18 @@ pub fn deserializer(text: &[u8]) -> Deserializer<SliceRead<'_>> {
         deserializer.disable_recursion_limit();
     }
     deserializer
+}
+
+/// Like [`deserializer`], but faster, because it checks the encoding once instead of for each string.
+///
+/// # Errors
+/// The text is not UTF-8.
+pub fn text_deserializer(text: &[u8]) -> serde_json::Result<Deserializer<StrRead<'_>>> {
+    let mut deserializer = Deserializer::from_str(str::from_utf8(text).map_err(serde::de::Error::custom)?);
+    if nests_within(text, MAX_READ_DEPTH) {
+        deserializer.disable_recursion_limit();
+    }
+    Ok(deserializer)
 }
 
 /// Whether the JSON of an object nests no deeper than [`MAX_RETAINED_DEPTH`].

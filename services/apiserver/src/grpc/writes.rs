@@ -73,14 +73,16 @@ async fn run(
         let too_many = |_| tonic::Status::aborted(format!("more than {MAX_WRITES_IN_FLIGHT} writes are in flight"));
         let slot = finished.try_reserve().map_err(too_many)?;
         let metadata_only = message.metadata_only;
-        let (write, canceller) = abortable(Box::pin(async move {
+        // Allocating first lets the compiler build this large future in place.
+        let write = Box::write(Box::new_uninit(), async move {
             let mut request = caller.build_request(message)?;
             if !request.info.is_mutating() {
                 return Err(Status::bad_request("only writes may use this stream"));
             }
             request.traceparent = TraceParent::parse(&traceparent);
             engine.serve_catching_panics(&request).await
-        }));
+        });
+        let (write, canceller) = abortable(Box::into_pin(write));
         cancellers.insert(id, canceller);
         running.push(write.map(move |result| {
             let result = result.unwrap_or_else(|_| Err(Status::timeout("the write was cancelled", 0)));

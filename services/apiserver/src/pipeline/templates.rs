@@ -81,7 +81,7 @@ impl Templates {
         }
         let name = match media_type(&request.content_type) {
             "" | "application/json" => {
-                let names = serde_json::from_slice::<Head<'_>>(body).ok()?.metadata;
+                let names = serde_json::from_str::<Head<'_>>(str::from_utf8(body).ok()?).ok()?.metadata;
                 names.generate_name?;
                 names.name.and_then(|name| locate(body, name))
             }

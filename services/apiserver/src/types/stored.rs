@@ -65,7 +65,8 @@ pub(crate) struct Stored {
 impl Stored {
     /// Parses the object. Callers that need it again should keep the result.
     pub(crate) fn value(&self) -> Value {
-        let mut value: Value = deep::from_slice(&self.body.read()).unwrap_or_default();
+        let parsed = deep::text_deserializer(&self.body.read()).and_then(|mut text| Value::deserialize(&mut text));
+        let mut value = parsed.unwrap_or_default();
         if let Value::Object(map) = &mut value {
             map.insert("apiVersion".to_owned(), Value::String(self.type_meta.api_version.clone()));
             map.insert("kind".to_owned(), Value::String(self.type_meta.kind.clone()));

@@ -205,7 +205,8 @@ impl StatefulSets {
 
 fn template_of(revision: &ControllerRevision) -> Result<PodTemplateSpec, ReconcileError> {
     // Decoding from text reuses the decoder that is already compiled.
-    let set = trireme_codecs::decode::<StatefulSet>(deep::deserializer(revision.data.0.to_string().as_bytes()));
+    let set = deep::text_deserializer(revision.data.0.to_string().as_bytes())
+        .and_then(trireme_codecs::decode_text::<StatefulSet>);
     set.map(|set| set.spec.template)
         .map_err(|error| ReconcileError::other(format!("invalid ControllerRevision {}: {error}", revision.key())))
 }
