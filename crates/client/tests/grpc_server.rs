@@ -97,7 +97,8 @@ impl Writes for Service {
         });
         let mut disconnects = self.0.disconnect.subscribe();
         let disconnected = async move { disconnects.changed().await.is_ok() };
-        Ok(Response::new(outcomes.try_buffer_unordered(usize::MAX).take_until(disconnected).boxed()))
+        let failure = futures::stream::iter([Err(Status::unauthenticated("the stream has ended"))]);
+        Ok(Response::new(outcomes.try_buffer_unordered(usize::MAX).take_until(disconnected).chain(failure).boxed()))
     }
 }
 

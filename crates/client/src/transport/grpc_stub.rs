@@ -99,7 +99,7 @@ pub(super) fn status_to_error(endpoint: &str, status: &tonic::Status) -> Error {
 
 /// A failed call, with a shorter message than tonic's.
 #[derive(Debug)]
-struct CallError(tonic::Status);
+pub(super) struct CallError(pub(super) tonic::Status);
 
 impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -17,7 +17,7 @@ use trireme_proto::resources::v1 as proto;
 use trireme_proto::trireme::writes::v1::{MAX_WRITE_BYTES, MAX_WRITES_IN_FLIGHT, Outcome, Write};
 use trireme_telemetry::TraceParent;
 
-use super::grpc_stub::{CALL_TIMEOUT, Stub};
+use super::grpc_stub::{CALL_TIMEOUT, CallError, Stub};
 use super::interface::Request;
 use crate::error::Error;
 
@@ -104,7 +104,8 @@ impl Writes {
             Ok(Outcome { answer: Some(answer), .. }) => return Ok(Some(answer)),
             Ok(Outcome { status, .. }) => Status::with_details(Code::Unknown, "the write has no outcome", status),
             Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            Err(status) => status,
+            // The stream has failed. Whatever its code, that is no rejection of this write.
+            Err(status) => return Err(Error::unreachable(&self.stub.endpoint, CallError(status))),
         };
         let error = self.stub.to_error(&status);
         if error.code() == Some(401) {
