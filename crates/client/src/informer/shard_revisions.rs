@@ -21,6 +21,8 @@ pub(super) type ShardEpoch = (u32, i64);
 pub(super) struct ShardRevisions {
     /// The holdings that the shards belong to.
     holdings: Arc<Holdings>,
+    /// The number of shards in `holdings`.
+    held: usize,
     shards: BTreeMap<u32, ListedShard>,
     /// Every shard is current up to this revision.
     revision: i64,
@@ -35,7 +37,7 @@ struct ListedShard {
 
 impl ShardRevisions {
     pub(super) fn new(holdings: Arc<Holdings>) -> Self {
-        Self { holdings, shards: BTreeMap::new(), revision: UNSYNCED }
+        Self { held: holdings.iter().count(), holdings, shards: BTreeMap::new(), revision: UNSYNCED }
     }
 
     /// The state of an informer that has listed the `covered` shards and watched them up to `revision`.
@@ -48,7 +50,7 @@ impl ShardRevisions {
 
     /// Whether there is no shard to list or watch.
     pub(super) fn is_empty(&self) -> bool {
-        self.shards.is_empty() && self.holdings.iter().next().is_none()
+        self.shards.is_empty() && self.held == 0
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -65,6 +67,7 @@ impl ShardRevisions {
         let before = self.shards.len();
         let renumbered = holdings.shards() != self.holdings.shards();
         self.shards.retain(|shard, state| !renumbered && holdings.epoch(*shard) == Some(state.epoch));
+        self.held = holdings.iter().count();
         self.holdings = holdings;
         self.shards.len() < before
     }
@@ -82,7 +85,7 @@ impl ShardRevisions {
     /// The shards that are held and have not been listed yet.
     pub(super) fn unsynced_shards(&self) -> Vec<ShardEpoch> {
         // This runs after every batch of events. Every listed shard is held.
-        if self.holdings.iter().count() == self.shards.len() {
+        if self.held == self.shards.len() {
             return Vec::new();
         }
         self.holdings.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()

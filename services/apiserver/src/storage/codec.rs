@@ -224,7 +224,7 @@ pub(super) fn write_body(metadata: &RawObject<'_>, revision: i64, parts: &RawObj
 /// Appends a member to a non-empty object.
 pub(super) fn push_member(body: &mut Vec<u8>, name: &str, value: &str) {
     body.push(b',');
-    serialized::write_json(body, &name);
+    serialized::write_string(body, name);
     body.push(b':');
     body.extend_from_slice(value.as_bytes());
 }

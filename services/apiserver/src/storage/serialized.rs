@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde_json::Value;
 
 use super::raw_object::RawObject;
@@ -85,7 +84,7 @@ fn write_object<'a>(
         if !ranges.is_empty() {
             out.push(b',');
         }
-        write_json(out, name);
+        write_string(out, name);
         out.push(b':');
         let start = out.len();
         write_value(out, name, value);
@@ -95,9 +94,49 @@ fn write_object<'a>(
     ranges
 }
 
-pub(super) fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
-    // Writing a JSON value to memory cannot fail.
-    let _ = serde_json::to_writer(out, value);
+/// Writes what `serde_json` would, but faster for an object's many short strings.
+fn write_json(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::String(text) => write_string(out, text),
+        Value::Object(members) if !members.is_empty() => {
+            for (index, (name, member)) in members.iter().enumerate() {
+                out.push(if index == 0 { b'{' } else { b',' });
+                write_string(out, name);
+                out.push(b':');
+                write_json(out, member);
+            }
+            out.push(b'}');
+        }
+        Value::Array(items) if !items.is_empty() => {
+            for (index, item) in items.iter().enumerate() {
+                out.push(if index == 0 { b'[' } else { b',' });
+                write_json(out, item);
+            }
+            out.push(b']');
+        }
+        // Writing to memory cannot fail.
+        other => _ = serde_json::to_writer(out, other),
+    }
+}
+
+pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
+    if needs_escapes(text.as_bytes()) {
+        let _ = serde_json::to_writer(out, text);
+        return;
+    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+}
+
+fn needs_escapes(text: &[u8]) -> bool {
+    let is_special = |byte: &u8| (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
+    // Without an early exit, the compiler checks the eight bytes at once.
+    let has_special = |chunk: &[u8; 8]| chunk.iter().fold(false, |found, byte| found | is_special(byte));
+    match text.last_chunk() {
+        Some(last) => has_special(last) || text.as_chunks().0.iter().any(has_special),
+        None => text.iter().any(is_special),
+    }
 }
 
 #[cfg(test)]
@@ -116,5 +155,15 @@ mod tests {
         assert_eq!(serialized.metadata().iter().collect::<Vec<_>>(), [("name", r#""a\"b""#)]);
         assert_eq!(serialized.members().get("data"), Some(r#"{"resourceVersion":"é"}"#));
         assert_eq!(Serialized::new(&json!({"metadata": {}})).value(), b"{\"metadata\":{}}\n");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn json_is_written_as_serde_writes_it(text in "[a-zé]{0,20}[\\x00-\\x23\\x5c\\x7f]?[a-z]{0,20}") {
+            let value = serde_json::json!({&text: [&text, 1, -0.5, null, true, [], {}], "other": {"a": &text, "b": [[1]]}});
+            let mut written = Vec::new();
+            write_json(&mut written, &value);
+            proptest::prop_assert_eq!(written, serde_json::to_vec(&value).unwrap());
+        }
     }
 }

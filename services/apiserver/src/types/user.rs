@@ -126,13 +126,13 @@ impl UserInfo {
 /// The user name of a service account.
 #[must_use]
 pub(crate) fn service_account_name(namespace: &str, name: &str) -> String {
-    format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}")
+    [SERVICE_ACCOUNT_PREFIX, namespace, ":", name].concat()
 }
 
 /// The groups that every service account of a namespace has.
 #[must_use]
 pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
-    vec![SERVICE_ACCOUNTS.to_owned(), format!("{SERVICE_ACCOUNTS}:{namespace}")]
+    vec![SERVICE_ACCOUNTS.to_owned(), [SERVICE_ACCOUNTS, ":", namespace].concat()]
 }
 
 /// Splits a service account's user name into namespace and name; `None` if it is malformed.

@@ -44,16 +44,22 @@ pub(super) fn by_age(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
 /// A template normalized for comparison: without the hash and empty fields.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
+    remove_hash(&mut template);
+    hash::without_empty(serde_json::to_value(&template).unwrap_or_default())
+}
+
+fn remove_hash(template: &mut PodTemplateSpec) {
     if let Some(labels) = template.metadata.as_mut().and_then(|m| m.labels.as_mut()) {
         labels.remove(HASH_LABEL);
     }
-    hash::without_empty(serde_json::to_value(&template).unwrap_or_default())
 }
 
 /// Whether the set has the Deployment's current template.
 pub(super) fn has_same_template(set: &ReplicaSet, deployment: &Deployment) -> bool {
-    let template = set.spec.template.clone().unwrap_or_default();
-    comparable(&template) == comparable(&deployment.spec.template)
+    let mut template = set.spec.template.clone().unwrap_or_default();
+    remove_hash(&mut template);
+    // Most are identical, which is much quicker to check.
+    template == deployment.spec.template || comparable(&template) == comparable(&deployment.spec.template)
 }
 
 fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {

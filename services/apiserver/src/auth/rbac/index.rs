@@ -1,7 +1,7 @@
 //! An immutable index of roles and bindings.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -30,6 +30,9 @@ struct Subject {
     kind: String,
     name: String,
     namespace: String,
+    /// See [`Grant::reason`].
+    #[serde(skip)]
+    reason: OnceLock<String>,
 }
 
 /// The scope of a binding.
@@ -237,9 +240,13 @@ impl Binding {
 }
 
 impl Grant<'_> {
+    /// The reason of a decision that this grant allows. It is formatted once, since every request needs one.
+    pub(crate) fn reason(&self) -> &str {
+        self.subject.reason.get_or_init(|| format!("RBAC: allowed by {}", self.describe()))
+    }
+
     /// The grant in upstream's format: `RoleBinding "b/ns" of Role "r" to User "u"`.
-    #[must_use]
-    pub(crate) fn describe(&self) -> String {
+    fn describe(&self) -> String {
         let Binding { name, scope, role, .. } = self.binding;
         let (binding_kind, name, binding_namespace) = match scope {
             Scope::Cluster => ("ClusterRoleBinding", quote(name), ""),

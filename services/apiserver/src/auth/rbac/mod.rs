@@ -71,7 +71,7 @@ impl Rbac {
             match index.rules_of(&grant.binding.role, grant.binding.namespace()) {
                 Err(error) => errors.push(error),
                 Ok(rules) if rules.iter().any(|rule| rule.allows(attributes)) => {
-                    return Decision::allow(format!("RBAC: allowed by {}", grant.describe()));
+                    return Decision::allow(grant.reason());
                 }
                 Ok(_) => {}
             }
