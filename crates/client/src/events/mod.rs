@@ -109,7 +109,7 @@ struct Update {
     last_time: Timestamp,
 }
 
-/// The actor that correlates events and writes them, one at a time.
+/// The actor that correlates events and writes them.
 struct Writer {
     queue: Queue<Message>,
     sink: Sink,
@@ -141,12 +141,8 @@ impl Handler<Dequeued> for Writer {
         let updates = plan_updates(&mut self.correlator, messages);
         let sink = self.sink.clone();
         let write_all = async move {
-            let mut written = Vec::new();
-            for update in updates {
-                let name = crate::context::continuing(update.message.span, sink.write(&update)).await;
-                written.extend(name.map(|name| (update, name)));
-            }
-            written
+            let names = sink.write_all(&updates).await;
+            updates.into_iter().zip(names).filter_map(|(update, name)| Some((update, name?))).collect::<Vec<_>>()
         };
         // On the threads of the connection, so that no write has to wake this one.
         context.wait(offload(&self.runtime, write_all).into_actor(self).map(|written, writer, _| {
@@ -186,6 +182,18 @@ struct Sink {
 }
 
 impl Sink {
+    /// Writes in order, except that consecutive Events with the same object and reason are sent together. The
+    /// correlator's rate limit bounds their number.
+    async fn write_all(&self, updates: &[Update]) -> Vec<Option<String>> {
+        let groups: Vec<_> = updates.chunk_by(|first, second| first.key == second.key).collect();
+        let mut names = Vec::new();
+        for group in groups {
+            let writes = group.iter().map(|update| crate::context::continuing(update.message.span, self.write(update)));
+            names.extend(futures::future::join_all(writes).await);
+        }
+        names
+    }
+
     /// Returns the name of the Event that was written, or `None` if the event was dropped.
     async fn write(&self, update: &Update) -> Option<String> {
         let message = &update.message;
