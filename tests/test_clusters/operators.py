@@ -155,6 +155,13 @@ def random_name(widget, _):
         create(cluster, CONFIG_MAPS, f"child-{uuid.uuid4().hex[:8]}", metadata={"labels": {"role": "worker"}})
 
 
+def system_lock(widget, _):
+    """No bug, but it never takes over another process's Lease, which is in kube-system."""
+    if not renewals:
+        renewals.append(create(cluster, LEASES.replace("default", "kube-system"), "lock"))
+    report_ready(widget)
+
+
 class Reflector:
     """Like client-go, it accepts a stale list at first, and lists again whenever its watch ends."""
 

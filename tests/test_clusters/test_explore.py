@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from support import BINARY, HERE, define, names, run
+from support import BINARY, HERE, TOOLS, define, names, run
 from trireme.cluster import API
 
 # The fault that shows each bug of operators.py, and what it leads to.
@@ -62,6 +62,12 @@ def test_a_slow_operator_is_waited_for_on_forks_and_both_reports_say_so(trireme,
     suite = ElementTree.parse(tmp_path / "xml").getroot()
     assert suite.get("failures") == "0" and [case.get("name") for case in suite] == seeds
     assert "[1/2]" in done.stderr
+
+
+def test_no_run_waits_for_the_lease_of_the_run_before_it(trireme):
+    done = explore(trireme, "system_lock", "corrected", "--only=fail")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "lock" not in names(trireme, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases")
 
 
 def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):

@@ -190,23 +190,12 @@ impl Runner<'_> {
     async fn restart_operator(&self, meanwhile: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         self.restarted_at.set(None);
         self.operator_is_on.send_replace(false);
-        self.expire_locks().await?;
+        self.testbed.expire_locks().await?;
         meanwhile.await?;
         self.testbed.create_fault(Slot::Restart, json!({"action": "Record"})).await?;
         self.operator_is_on.send_replace(true);
         self.testbed.wait_for(Slot::Restart, self.options.recovery, |status| status.matched > 0).await?;
         self.restarted_at.set(Some(Instant::now()));
-        Ok(())
-    }
-
-    /// Saves the time that the successor would wait for its predecessor's leader locks.
-    async fn expire_locks(&self) -> anyhow::Result<()> {
-        let requests = self.testbed.status(Slot::Operator).await?.requests;
-        let resources = Resources::read(&self.testbed.api).await.map_err(objects::error)?;
-        for lock in requests.iter().filter(|it| it.leader_election && it.verb == "create" && it.code == 201) {
-            let Some(resource) = resources.by_name(&lock.resource) else { continue };
-            objects::delete(&self.testbed.api, &resource.path(&lock.namespace, &lock.name)).await?;
-        }
         Ok(())
     }
 

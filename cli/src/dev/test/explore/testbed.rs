@@ -1,13 +1,13 @@
 //! A cluster on which runs take place, one at a time: the user's own, or a fork of it.
 
-use std::{path::PathBuf, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use futures::future::try_join_all;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use trireme_diagnosis::Outcome;
-use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_inspect::access::{Api, ConnectionFlags, Resources};
 use trireme_machinery::{meta, tree};
 use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, FAULTS, PATH, RESETS, fault::Status};
 
@@ -51,6 +51,8 @@ pub(super) struct Testbed {
     has_clock: bool,
     /// Also the prefix of the Faults' names.
     checkpoint: String,
+    /// The paths of the leader locks that the operator has created in any run.
+    locks: RefCell<BTreeSet<String>>,
     fork: Option<Server>,
 }
 
@@ -97,7 +99,17 @@ impl Testbed {
             Err(error) => return identity.remove(&api).await.and(Err(error)),
         };
         let kubeconfig = options.kubeconfig.clone();
-        Ok(Self { api, identity, kubeconfig, job: 0, test_user, has_clock, checkpoint, fork: None })
+        Ok(Self {
+            api,
+            identity,
+            kubeconfig,
+            job: 0,
+            test_user,
+            has_clock,
+            checkpoint,
+            locks: RefCell::default(),
+            fork: None,
+        })
     }
 
     /// Leaves the cluster as it was found.
@@ -113,9 +125,25 @@ impl Testbed {
     }
 
     pub(super) async fn reset(&self) -> anyhow::Result<()> {
+        if self.identity.own.is_some() {
+            // A Reset leaves the Leases in kube-system.
+            self.expire_locks().await?;
+        }
         let slots = [Slot::Operator, Slot::Test, Slot::Restart, Slot::Pause, Slot::Fault, Slot::Extra];
         try_join_all(slots.map(|slot| self.remove_fault(slot))).await?;
         objects::create(&self.api, RESETS, json!({"spec": {"checkpoint": self.checkpoint}}), false).await.map(drop)
+    }
+
+    /// Saves the time that the next operator would wait for the leader locks of the one that was killed.
+    pub(super) async fn expire_locks(&self) -> anyhow::Result<()> {
+        let requests = self.status(Slot::Operator).await?.requests;
+        for lock in requests.iter().filter(|it| it.leader_election && it.code == 201) {
+            let resources = Resources::read(&self.api).await.map_err(objects::error)?;
+            let path = resources.by_name(&lock.resource).map(|resource| resource.path(&lock.namespace, &lock.name));
+            self.locks.borrow_mut().extend(path);
+        }
+        let locks = self.locks.borrow().clone();
+        try_join_all(locks.iter().map(|path| objects::delete(&self.api, path))).await.map(drop)
     }
 
     /// All objects. A cluster with a clock is first brought to rest.
@@ -149,8 +177,10 @@ impl Testbed {
     pub(super) async fn status(&self, slot: Slot) -> anyhow::Result<Status> {
         match self.api.get(&format!("{PATH}/{FAULTS}/{}", self.name(slot))).await {
             Ok(response) => Ok(Status::deserialize(&response.body["status"]).unwrap_or_default()),
-            // It exists only during a part of some runs.
-            Err(Outcome::Refused(status)) if status.is_not_found() && slot == Slot::Fault => Ok(Status::default()),
+            // These are also read at times when they may not exist.
+            Err(Outcome::Refused(status)) if status.is_not_found() && matches!(slot, Slot::Fault | Slot::Operator) => {
+                Ok(Status::default())
+            }
             Err(outcome) => Err(objects::error(outcome)),
         }
     }
