@@ -70,6 +70,17 @@ def test_no_run_waits_for_the_lease_of_the_run_before_it(trireme):
     assert "lock" not in names(trireme, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases")
 
 
+@pytest.mark.parametrize("controllers, created", [("*", True), ("*,-deployment", False)])
+def test_forks_run_the_same_controllers_as_their_cluster(trireme, controllers, created):
+    kubectl = TOOLS / "kubectl"
+    script = f"{kubectl} create deployment web --image=web; sleep 3; {kubectl} get deployments,pods -o yaml"
+    script = f"({script}) | grep -E 'kind: Deployment|name: kube-api-access'; false"
+    server = [BINARY, "test", "server", "--nodes=1", f"--controllers={controllers}", "--"]
+    command = [BINARY, "test", "explore", "--jobs=2", "--operator=sleep 60", "--", "sh", "-c", script]
+    output = run(trireme, *server, *command, check=False).stderr
+    assert "kind: Deployment" in output and ("kube-api-access" in output) == created, output
+
+
 def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
     done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms", f"--junit={tmp_path}/xml")
     assert done.returncode == 1 and "no fault was tried" in done.stderr

@@ -23,6 +23,9 @@ use crate::{
 };
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The entries for the controllers that are off unless further flags configure them.
+const UNCONFIGURED: [&str; 4] =
+    ["-nodeipam", "-certificatesigningrequest-signing", "-root-ca-certificate-publisher", "-serviceaccount-token"];
 
 /// The purposes of the Faults that may exist during a run, one for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,10 +75,10 @@ impl Testbed {
         for warning in gaps.warnings().into_iter().chain(webhooks) {
             eprintln!("warning: {}", terminal::sanitize(&warning));
         }
-        let is_default_account = |it: &Value| meta::kind(it) == "ServiceAccount" && meta::name(it) == "default";
-        let has_controllers = source.objects.iter().any(is_default_account);
+        let controllers = controllers(&source.objects);
+        let clock = controllers.is_some();
         let components =
-            Components { faults: true, clock: has_controllers, adopts_nodes: has("Node"), ..Components::default() };
+            Components { controllers, faults: true, clock, adopts_nodes: has("Node"), ..Components::default() };
         let start = async |job| {
             let (server, api) = forking::start(source.clone(), &gaps, &components, |_| true, None).await?;
             let kubeconfig = Some(server.path("kubeconfig"));
@@ -205,6 +208,21 @@ impl Testbed {
     fn name(&self, slot: Slot) -> String {
         format!("{}-{slot:?}", self.checkpoint).to_lowercase()
     }
+}
+
+/// The `--controllers` of the cluster with these objects, if it runs any. Trireme's list them in their Leases.
+fn controllers(objects: &[Value]) -> Option<String> {
+    let is_worker = |it: &&Value| it["metadata"]["labels"]["trireme.dev/claims"] == "trireme-controllers";
+    let listed =
+        objects.iter().filter(is_worker).find_map(|it| meta::annotation(it, "trireme.dev/doing")?.split_once(';'));
+    let Some((list, _protocol)) = listed else {
+        let is_default_account = |it: &Value| meta::kind(it) == "ServiceAccount" && meta::name(it) == "default";
+        return objects.iter().any(is_default_account).then(|| "*".to_owned());
+    };
+    // Only a server with exactly `*` admits Pods with their ServiceAccounts.
+    let is_default =
+        list.starts_with('*') && !list.split(',').any(|it| it.starts_with('-') && !UNCONFIGURED.contains(&it));
+    Some(if is_default { "*" } else { list }.to_owned())
 }
 
 fn access(options: &Options) -> ConnectionFlags {
