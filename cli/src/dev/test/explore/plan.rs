@@ -11,7 +11,16 @@ use super::trial::{self, Trial, main_resource};
 pub(super) fn trials(operator: &[Request], test: &[Request]) -> Vec<Trial> {
     let mut repetitions = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();
-    for (write, request) in trial::writes(operator) {
+    let writes = trial::writes(operator);
+    let last_change = writes.iter().rposition(|(_, request)| request.revision.is_some());
+    let mut final_loop = BTreeSet::new();
+    for (at, (write, request)) in writes.into_iter().enumerate() {
+        // After its last change, an operator that resyncs or retries repeats the same writes in the same state.
+        if Some(at) > last_change
+            && !final_loop.insert((&request.verb, &request.resource, &request.namespace, &request.name))
+        {
+            continue;
+        }
         let is_idle = request.revision.is_none();
         let repetition = repetitions.entry((&request.verb, &request.resource, is_idle)).or_default();
         // A crash after a write without effect is the same as one after the write before it.
@@ -91,6 +100,15 @@ mod tests {
             fail:patch:pods/status:1 commit-then-fail:patch:pods/status:1";
         assert_eq!(seeds(operator, json!([])), expected);
         assert!("fail:create:pods:0".parse::<Trial>().is_err());
+    }
+
+    #[test]
+    fn a_write_that_is_repeated_after_the_last_change_is_tried_once() {
+        let idle = |name: &str| json!({"verb": "patch", "resource": "pods", "name": name});
+        let change = json!({"verb": "create", "resource": "pods", "revision": 1});
+        let all = seeds(json!([idle("a"), idle("a"), change, idle("a"), idle("b"), idle("a"), idle("b")]), json!([]));
+        let numbers = Vec::from_iter(all.split(' ').filter_map(|seed| seed.strip_prefix("fail:patch:pods:")));
+        assert_eq!(numbers, ["1", "2", "3", "4"]);
     }
 
     #[test]
