@@ -162,6 +162,29 @@ def system_lock(widget, _):
     report_ready(widget)
 
 
+def stuck_status(widget, _):
+    """It retries forever, and its status shows how fast its first write was. The bug: that write is not retried."""
+    if "status" not in widget:
+        is_first = not handled
+        handled.add(widget["metadata"]["uid"])
+        started = time.monotonic()
+        if is_first or not is_planted:
+            create_child(widget)
+        is_fast = time.monotonic() - started < 0.3
+        status = {"first": {"fast": True} if is_fast else {}} if is_first else {"retried": True}
+        patch(widget, {"status": status}, "/status")
+    patch(widget, {})
+
+
+def late_resync(widget, _):
+    """No bug, but it creates its second child only at a resync, which an error brings forward."""
+    with contextlib.suppress(ApiError):
+        create_child(widget)
+        report_ready(widget)
+        time.sleep(6)
+    create(cluster, CONFIG_MAPS, "child-2")
+
+
 class Reflector:
     """Like client-go, it accepts a stale list at first, and lists again whenever its watch ends."""
 

@@ -81,6 +81,18 @@ def test_forks_run_the_same_controllers_as_their_cluster(trireme, controllers, c
     assert "kind: Deployment" in output and ("kube-api-access" in output) == created, output
 
 
+@pytest.mark.parametrize("variant", ["planted", "corrected"])
+def test_the_status_of_a_stuck_operator_is_ignored_but_its_objects_are_not(trireme, variant):
+    done = explore(trireme, "stuck_status", variant, "--seed=fail:create:configmaps:1", "--settle=500ms", confirm="3s")
+    assert "The status of Widget default/a was ignored" in done.stdout, done.stdout + done.stderr
+    assert done.returncode == ("ConfigMap default/child: 0 instead of 1" in done.stdout) == (variant == "planted")
+
+
+def test_what_an_operator_does_late_without_a_fault_is_no_difference(trireme):
+    done = explore(trireme, "late_resync", "corrected", "--seed=fail:create:configmaps:1", confirm="7s")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
     done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms", f"--junit={tmp_path}/xml")
     assert done.returncode == 1 and "no fault was tried" in done.stderr

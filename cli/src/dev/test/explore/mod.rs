@@ -145,5 +145,5 @@ async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Repor
     };
     try_join_all(testbeds.iter().map(work)).await?;
     ensure!(report.borrow().has_tried_any(), "no fault was tried, because the runs without one have used up --budget");
-    Ok(())
+    report::print_unfinished_statuses(&baseline)
 }

@@ -227,6 +227,15 @@ impl Report {
     }
 }
 
+pub(super) fn print_unfinished_statuses(baseline: &Baseline) -> anyhow::Result<()> {
+    baseline.expected.borrow().unfinished_statuses().try_for_each(|object| {
+        print(&format!(
+            "The status of {object} was ignored: it varies without a fault, and the operator keeps writing. \
+             Look for a repeated error in the operator's log, or let the test wait for the final status."
+        ))
+    })
+}
+
 pub(super) fn describe(request: &Request) -> String {
     let object = format!("{}/{}", request.namespace, request.name);
     format!("{} {} {}", request.verb, request.resource, object.trim_matches('/'))

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 use tokio::{
-    sync::watch,
+    sync::{Mutex, OnceCell, watch},
     time::{Instant, sleep, timeout},
 };
 use trireme_testing::fault::Request;
@@ -27,6 +27,8 @@ const WRITE_VERBS: [&str; 5] = ["create", "update", "patch", "delete", "deleteco
 const LOG_LINES: usize = 20;
 /// How many differences cause a further run without a fault.
 const MAX_REPETITIONS: u32 = 4;
+/// Longer than the controllers and a simulated node need to make a new Pod Ready.
+const WRITE_DELAY: &str = "300ms";
 /// How often the objects are read while the operator writes nothing.
 const IDLE_READ_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -39,7 +41,9 @@ pub(super) struct Baseline {
     pub(super) is_finished: bool,
     /// The first run's final state.
     first: State,
-    repetitions: Cell<u32>,
+    /// It is locked during a further run, so that other jobs wait for the result.
+    repetitions: Mutex<u32>,
+    slow_run: OnceCell<()>,
 }
 
 /// A run without a fault.
@@ -71,6 +75,8 @@ pub(super) struct Ending {
     pub(super) dismissed: Vec<String>,
     /// Whether the differences were still changing.
     pub(super) is_changing: bool,
+    /// Whether the operator has written after `--recovery`.
+    wrote_late: bool,
     /// How long the operator took, if that exceeded `--recovery`.
     pub(super) delay: Option<Duration>,
 }
@@ -100,7 +106,8 @@ impl Baseline {
         Ok(Self {
             expected: Expected::new(&first.objects, &second.objects).into(),
             first: State::of(&first.objects),
-            repetitions: Cell::new(0),
+            repetitions: Mutex::new(0),
+            slow_run: OnceCell::new(),
             test_duration: first.test_duration.max(second.test_duration),
             is_finished: first.is_finished,
             requests: first.requests,
@@ -153,6 +160,34 @@ async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>
     runner.with_operator(run).await
 }
 
+/// A fault also delays the operator, and its run is watched for longer. This run does both without a fault.
+///
+/// Its state counts only if the operator keeps writing. One that stops in another state has a race of its own.
+async fn slow_reference(testbed: &Testbed, options: &Options, expected: &RefCell<Expected>) -> anyhow::Result<()> {
+    let log = tempfile::tempfile()?;
+    let runner = Runner::new(testbed, options, Some(&log)).await?;
+    let delay = json!({"action": "Delay", "verbs": WRITE_VERBS, "delay": WRITE_DELAY, "skipLeaderElection": true});
+    testbed.create_fault(Slot::Fault, delay).await?;
+    let run = async {
+        if runner.test().await?.is_some() {
+            return Ok(());
+        }
+        runner.wait_until_quiet(options.settle).await?;
+        testbed.remove_fault(Slot::Fault).await?;
+        sleep(options.recovery).await;
+        let writes = runner.count_writes().await?;
+        sleep(options.confirm()).await;
+        if runner.count_writes().await? > writes {
+            let objects = testbed.objects().await?;
+            let mut expected = expected.borrow_mut();
+            expected.keeps_writing = true;
+            expected.learn(&objects);
+        }
+        Ok(())
+    };
+    runner.with_operator(run).await
+}
+
 /// Two runs do not show every race of an operator, so a difference is checked against a further run without a fault.
 pub(super) async fn run_trial(
     testbed: &Testbed,
@@ -164,17 +199,23 @@ pub(super) async fn run_trial(
     if run.ending.differences.is_empty() || !run.failures.is_empty() || run.ending.is_changing {
         return Ok(run);
     }
+    if run.ending.wrote_late {
+        baseline.slow_run.get_or_try_init(|| slow_reference(testbed, options, &baseline.expected)).await?;
+    }
     if !run.was_injected {
         baseline.expected.borrow_mut().learn(&run.ending.objects);
         let mut repeated = run_with_fault(testbed, options, baseline, trial).await?;
         repeated.ending.dismissed = run.ending.differences;
         return Ok(repeated);
     }
-    if baseline.repetitions.replace(baseline.repetitions.get() + 1) < MAX_REPETITIONS {
+    let remaining = || baseline.expected.borrow().differences(&run.ending.objects);
+    let mut repetitions = baseline.repetitions.lock().await;
+    if *repetitions < MAX_REPETITIONS && !remaining().is_empty() {
+        *repetitions += 1;
         let further = reference(testbed, options, Some(&baseline.first)).await?;
         baseline.expected.borrow_mut().learn(&further.objects);
     }
-    let remaining = baseline.expected.borrow().differences(&run.ending.objects);
+    let remaining = remaining();
     (run.ending.differences, run.ending.dismissed) =
         run.ending.differences.into_iter().partition(|it| remaining.contains(it));
     Ok(run)
@@ -243,6 +284,8 @@ impl<'a> Runner<'a> {
         let recovery = self.options.recovery + extra;
         let mut changed_at = None;
         let mut previous = None;
+        let mut previous_objects = Vec::new();
+        let mut timely_writes = None;
         loop {
             let was_quiet = self.wait_until_quiet(quiet).await?;
             let read_at = Instant::now();
@@ -257,16 +300,25 @@ impl<'a> Runner<'a> {
             let elapsed = (read_at - start).saturating_sub(quiet);
             // An operator may never stop writing.
             if differences.is_empty() && (was_quiet || is_repeated) {
-                return Ok(Ending { delay: Some(elapsed).filter(|_| elapsed > recovery), ..Ending::default() });
+                // Another job may have shown meanwhile that there was nothing to recover from.
+                let is_slow =
+                    elapsed > recovery && (is_repeated || !expected.borrow().differences(&previous_objects).is_empty());
+                return Ok(Ending { delay: is_slow.then_some(elapsed), ..Ending::default() });
+            }
+            let writes = self.count_writes().await?;
+            if elapsed < recovery || timely_writes.is_none() {
+                timely_writes = Some(writes);
             }
             if elapsed >= recovery + confirm {
                 let is_changing = changed_at.is_some_and(|at| read_at - at < elapsed / 4);
-                return Ok(Ending { differences, objects, is_changing, ..Ending::default() });
+                let wrote_late = Some(writes) > timely_writes;
+                return Ok(Ending { differences, objects, is_changing, wrote_late, ..Ending::default() });
             }
             if !differences.is_empty() {
                 self.wait_for_write(start + recovery + confirm).await?;
             }
             previous = Some(differences);
+            previous_objects = objects;
         }
     }
 
@@ -298,7 +350,9 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    async fn count_writes(&self) -> anyhow::Result<usize> {
-        Ok(self.testbed.status(Slot::Operator).await?.requests.iter().filter(|it| trial::is_work(it)).count())
+    /// Each request that the record has no room for counts as a write.
+    async fn count_writes(&self) -> anyhow::Result<u64> {
+        let status = self.testbed.status(Slot::Operator).await?;
+        Ok(status.matched.saturating_sub(status.requests.iter().filter(|it| !trial::is_work(it)).count() as u64))
     }
 }

@@ -137,20 +137,35 @@ pub(super) struct Expected {
     unstable: BTreeSet<(String, String)>,
     /// The maps and lists whose keys are random, each with its object.
     random_keys: BTreeSet<(String, String)>,
+    /// The objects whose status has had different sets of fields.
+    partial_statuses: BTreeSet<String>,
+    /// Whether the operator goes on writing after `--recovery` without a fault.
+    pub(super) keeps_writing: bool,
 }
 
 impl Expected {
     pub(super) fn new(first: &[Value], second: &[Value]) -> Self {
         let names = Names::learn(first, second);
         let state = State::new(first, &names);
-        let mut expected = Self { names, state, unstable: BTreeSet::new(), random_keys: BTreeSet::new() };
+        let mut expected = Self {
+            names,
+            state,
+            unstable: BTreeSet::new(),
+            random_keys: BTreeSet::new(),
+            partial_statuses: BTreeSet::new(),
+            keeps_writing: false,
+        };
         expected.learn(second);
         expected
     }
 
     /// Ignores from now on what differs in this further run without a fault.
     pub(super) fn learn(&mut self, objects: &[Value]) {
-        for (place, _) in compare(&self.state, &State::new(objects, &self.names)) {
+        let other = State::new(objects, &self.names);
+        for (place, _) in compare(&self.state, &other) {
+            if place.1.starts_with("status.") && self.state.has(&place) != other.has(&place) {
+                self.partial_statuses.insert(place.0.clone());
+            }
             if !place.1.is_empty() && !self.state.has(&place) {
                 self.random_keys.insert(parent(&place));
             }
@@ -162,11 +177,19 @@ impl Expected {
         self.unstable.iter().filter(|(_, field)| field.is_empty()).map(|(object, _)| object.as_str()).collect()
     }
 
+    /// The objects whose whole status is ignored. If an operator keeps reconciling and still leaves fields out in some
+    /// runs, the status only shows how far it had come, and no number of runs would show all of its variants.
+    pub(super) fn unfinished_statuses(&self) -> impl Iterator<Item = &str> {
+        self.partial_statuses.iter().filter(|_| self.keeps_writing).map(String::as_str)
+    }
+
     pub(super) fn differences(&self, objects: &[Value]) -> Vec<String> {
         let is_stable = |place: &(String, String)| {
             let has_random_key =
                 !place.1.is_empty() && !self.state.has(place) && self.random_keys.contains(&parent(place));
+            let is_unfinished = place.1.starts_with("status.") && self.unfinished_statuses().any(|it| it == place.0);
             !has_random_key
+                && !is_unfinished
                 && !self.unstable.contains(place)
                 && !self.unstable.contains(&(place.0.clone(), String::new()))
         };
@@ -282,6 +305,22 @@ mod tests {
         expected.learn(&run(2));
         assert_eq!(expected.differences(&run(3)), [""; 0]);
         assert_eq!(expected.differences(&state(&["aaaaa", "bbbbb"], 3, "x")).len(), 1);
+    }
+
+    #[test]
+    fn a_partial_status_is_ignored_only_if_the_operator_keeps_writing() {
+        let run = |size: u32, status: Value| {
+            [json!({"kind": "Db", "metadata": {"name": "a"}, "spec": {"size": size}, "status": status})]
+        };
+        let first = run(1, json!({"phase": "New", "polls": 1}));
+        let faulty = run(2, json!({}));
+        let mut expected = Expected::new(&first, &run(1, json!({"phase": "New", "polls": 2})));
+        expected.keeps_writing = true;
+        assert_eq!(expected.differences(&faulty).len(), 2);
+        expected.learn(&run(1, json!({"phase": "New"})));
+        assert_eq!(expected.differences(&faulty), ["Db a: spec.size has 2 instead of 1"]);
+        expected.keeps_writing = false;
+        assert_eq!(expected.differences(&faulty).len(), 2);
     }
 
     #[test]
