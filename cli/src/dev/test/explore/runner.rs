@@ -29,7 +29,7 @@ const LOG_LINES: usize = 20;
 const MAX_REPETITIONS: u32 = 4;
 /// Longer than the controllers and a simulated node need to make a new Pod Ready.
 const WRITE_DELAY: &str = "300ms";
-/// How often the objects are read while the operator writes nothing.
+/// How often the objects are read at first while the operator writes nothing.
 const IDLE_READ_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What happens without a fault.
@@ -142,7 +142,7 @@ async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>
             if is_finished || Instant::now() >= deadline {
                 break (objects, is_finished);
             }
-            runner.wait_for_write(last.1 + options.recovery).await?;
+            runner.wait_for_write(last.1 + options.recovery, last.1.elapsed()).await?;
         };
         let status = testbed.status(Slot::Operator).await?;
         let user = &testbed.identity.user;
@@ -315,7 +315,7 @@ impl<'a> Runner<'a> {
                 return Ok(Ending { differences, objects, is_changing, wrote_late, ..Ending::default() });
             }
             if !differences.is_empty() {
-                self.wait_for_write(start + recovery + confirm).await?;
+                self.wait_for_write(start + recovery + confirm, elapsed).await?;
             }
             previous = Some(differences);
             previous_objects = objects;
@@ -341,9 +341,9 @@ impl<'a> Runner<'a> {
     }
 
     /// Returns early enough to notice what other controllers change, too.
-    async fn wait_for_write(&self, deadline: Instant) -> anyhow::Result<()> {
+    async fn wait_for_write(&self, deadline: Instant, waited: Duration) -> anyhow::Result<()> {
         let writes = self.count_writes().await?;
-        let deadline = deadline.min(Instant::now() + IDLE_READ_INTERVAL);
+        let deadline = deadline.min(Instant::now() + IDLE_READ_INTERVAL.max(waited / 3));
         while Instant::now() < deadline && self.count_writes().await? == writes {
             sleep(POLL_INTERVAL * 10).await;
         }
