@@ -11,16 +11,7 @@ use super::trial::{self, Trial, main_resource};
 pub(super) fn trials(operator: &[Request], test: &[Request]) -> Vec<Trial> {
     let mut repetitions = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();
-    let writes = trial::writes(operator);
-    let last_change = writes.iter().rposition(|(_, request)| request.revision.is_some());
-    let mut final_loop = BTreeSet::new();
-    for (at, (write, request)) in writes.into_iter().enumerate() {
-        // After its last change, an operator that resyncs or retries repeats the same writes in the same state.
-        if Some(at) > last_change
-            && !final_loop.insert((&request.verb, &request.resource, &request.namespace, &request.name))
-        {
-            continue;
-        }
+    for (write, request) in trial::distinct_writes(operator) {
         let is_idle = request.revision.is_none();
         let repetition = repetitions.entry((&request.verb, &request.resource, is_idle)).or_default();
         // A crash after a write without effect is the same as one after the write before it.

@@ -322,13 +322,13 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Returns whether the operator has made no write for this long, or false after three times as long.
+    /// Returns whether the operator has made no new write for this long, or false after three times as long.
     pub(super) async fn wait_until_quiet(&self, quiet: Duration) -> anyhow::Result<bool> {
         let mut started = Instant::now();
-        let mut last_write = (self.count_writes().await?, started);
+        let mut last_write = (self.count_distinct_writes().await?, started);
         loop {
             sleep((quiet / 5).clamp(POLL_INTERVAL, POLL_INTERVAL * 10)).await;
-            let writes = self.count_writes().await?;
+            let writes = self.count_distinct_writes().await?;
             if writes != last_write.0 {
                 last_write = (writes, Instant::now());
             }
@@ -342,12 +342,16 @@ impl<'a> Runner<'a> {
 
     /// Returns early enough to notice what other controllers change, too.
     async fn wait_for_write(&self, deadline: Instant, waited: Duration) -> anyhow::Result<()> {
-        let writes = self.count_writes().await?;
+        let writes = self.count_distinct_writes().await?;
         let deadline = deadline.min(Instant::now() + IDLE_READ_INTERVAL.max(waited / 3));
-        while Instant::now() < deadline && self.count_writes().await? == writes {
+        while Instant::now() < deadline && self.count_distinct_writes().await? == writes {
             sleep(POLL_INTERVAL * 10).await;
         }
         Ok(())
+    }
+
+    async fn count_distinct_writes(&self) -> anyhow::Result<usize> {
+        Ok(trial::distinct_writes(&self.testbed.status(Slot::Operator).await?.requests).len())
     }
 
     /// Each request that the record has no room for counts as a write.

@@ -1,6 +1,10 @@
 //! A fault to try. Its text is its seed, and says all that is needed to repeat it. No I/O.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use clap::ValueEnum as _;
 use serde_json::{Value, json};
@@ -77,6 +81,17 @@ pub(super) fn writes(requests: &[Request]) -> Vec<(Write, &Request)> {
         let number = *counts.entry((&request.verb, &request.resource)).and_modify(|count| *count += 1).or_insert(1);
         writes.push((Write { verb: request.verb.clone(), resource: request.resource.clone(), number }, request));
     }
+    writes
+}
+
+/// The writes without those that an operator repeats after its last change, when it resyncs or retries in the same state.
+pub(super) fn distinct_writes(requests: &[Request]) -> Vec<(Write, &Request)> {
+    let mut writes = writes(requests);
+    let changed = writes.iter().rposition(|(_, request)| request.revision.is_some()).map_or(0, |at| at + 1);
+    let mut idle = writes.split_off(changed);
+    let mut seen = BTreeSet::new();
+    idle.retain(|&(_, it)| seen.insert((&it.verb, &it.resource, &it.namespace, &it.name, it.code)));
+    writes.extend(idle);
     writes
 }
 
