@@ -185,6 +185,15 @@ def late_resync(widget, _):
     create(cluster, CONFIG_MAPS, "child-2")
 
 
+def racy_status(widget, cached):
+    """The bug: the status says whether the child was in the cache one pass after the first attempt to create it."""
+    if handled and "status" not in widget:
+        patch(widget, {"status": {"ready": any(map(is_child, cached))}}, "/status")
+    handled.add(widget["metadata"]["uid"])
+    if not any(map(is_child, cached)):
+        create_child(widget)
+
+
 class Reflector:
     """Like client-go, it accepts a stale list at first, and lists again whenever its watch ends."""
 

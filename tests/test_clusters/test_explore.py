@@ -93,6 +93,13 @@ def test_what_an_operator_does_late_without_a_fault_is_no_difference(trireme):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_a_race_fails_once_and_no_other_fault_is_blamed_for_it(trireme):
+    done = explore(trireme, "racy_status", "planted", "--only=fail,hold-events")
+    assert done.returncode == 1
+    assert re.findall(r"^differs +(.*)", done.stdout, re.M) == ["hold-events:configmaps"], done.stdout + done.stderr
+    assert "race     fail:create:configmaps:1" in done.stdout
+
+
 def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
     done = explore(trireme, "random_name", "planted", "--only=crash", "--budget=1ms", f"--junit={tmp_path}/xml")
     assert done.returncode == 1 and "no fault was tried" in done.stderr

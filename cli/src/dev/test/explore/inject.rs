@@ -65,7 +65,7 @@ impl Runner<'_> {
     ) -> anyhow::Result<Run> {
         let failures = Vec::from_iter(failures);
         let confirm = if failures.is_empty() { self.options.confirm() } else { Duration::ZERO };
-        let ending = self.wait_for_state(&baseline.expected, quiet, extra, confirm).await?;
+        let ending = self.wait_for_state(baseline, quiet, extra, confirm).await?;
         Ok(Run { was_injected: true, failures, ending, ..Run::default() })
     }
 

@@ -22,7 +22,11 @@ pub(super) fn trials(operator: &[Request], test: &[Request]) -> Vec<Trial> {
         *repetition += 1;
     }
     ranked.extend(views(operator, test).into_iter().chain(lags(operator)).map(|trial| ((false, 0), trial)));
-    ranked.sort_by_key(|(rank, _)| *rank);
+    let changes =
+        |resource: &str| operator.iter().any(|it| it.revision.is_some() && main_resource(&it.resource) == resource);
+    // A race with the operator's own writes is sought first, so that no other fault is blamed for it.
+    let seeks_race = |trial: &Trial| matches!(trial, Trial::HoldEvents(resource) if changes(resource));
+    ranked.sort_by_key(|(rank, trial)| (!seeks_race(trial), *rank));
     ranked.into_iter().map(|(_, trial)| trial).collect()
 }
 
@@ -86,8 +90,8 @@ mod tests {
             {"verb": "create", "resource": "events"},
             {"verb": "patch", "resource": "pods/status", "revision": 5, "canConflict": true},
         ]);
-        let expected = "crash:patch:pods/status:2 fail:patch:pods/status:2 commit-then-fail:patch:pods/status:2 \
-            conflict:patch:pods/status:2 take-lease:n:lock hold-events:secrets hold-events:pods \
+        let expected = "hold-events:pods crash:patch:pods/status:2 fail:patch:pods/status:2 \
+            commit-then-fail:patch:pods/status:2 conflict:patch:pods/status:2 take-lease:n:lock hold-events:secrets \
             fail:patch:pods/status:1 commit-then-fail:patch:pods/status:1";
         assert_eq!(seeds(operator, json!([])), expected);
         assert!("fail:create:pods:0".parse::<Trial>().is_err());

@@ -37,6 +37,8 @@ pub(super) enum Verdict {
     /// It reached the expected state, but only after `--recovery`.
     Slow,
     Differs,
+    /// It differs exactly as an earlier run did in which only a watch lagged. That run counts as the failure.
+    Race,
     /// Its state differed, and was still changing.
     Unfinished,
     /// No request met the fault.
@@ -80,6 +82,7 @@ impl Outcome {
         let Run { was_injected, failures: mut problems, ending, requests: mut writes, duration } = run;
         let verdict = match ending.differences.is_empty() {
             _ if !problems.is_empty() => Verdict::Differs,
+            false if ending.race.is_some() => Verdict::Race,
             false if ending.is_changing => Verdict::Unfinished,
             false => Verdict::Differs,
             true if !was_injected => Verdict::Unused,
@@ -87,6 +90,7 @@ impl Outcome {
             true => Verdict::Ok,
         };
         let notes = [
+            ending.race.map(|race| format!("timing alone leads to this state, as {race} has shown")),
             ending.is_changing.then(|| "not finished: these were still changing; raise --confirm".to_owned()),
             (verdict.is_failure() && !was_injected)
                 .then(|| "the fault was not injected, so the run differs by itself".to_owned()),
@@ -121,6 +125,8 @@ impl Outcome {
             }
             let others = self.writes.len() - shown.len();
             lines.extend((others > 0).then(|| format!("    and {others} others, which --json lists")));
+        }
+        if self.verdict.is_failure() || self.verdict == Verdict::Race {
             lines.push(format!("  To repeat this run, add: --seed {}", self.seed));
         }
         lines
@@ -131,7 +137,7 @@ impl Outcome {
         let verdict = self.verdict.name();
         let body = match self.verdict {
             Verdict::Ok => String::new(),
-            Verdict::Slow => format!("<system-out>{details}</system-out>"),
+            Verdict::Slow | Verdict::Race => format!("<system-out>{details}</system-out>"),
             Verdict::Differs | Verdict::Unfinished => format!("<failure message=\"{verdict}\">{details}</failure>"),
             Verdict::Unused | Verdict::Skipped => format!("<skipped message=\"{verdict}\"/>"),
         };
@@ -188,6 +194,13 @@ impl Report {
             print(&format!("skipped  {}", outcome.seed))?;
         }
         print(&format!("{findings} of {} runs ended in a different state.", self.outcomes.len() - skipped))?;
+        let races = self.count(|verdict| verdict == Verdict::Race);
+        if races > 0 {
+            print(&format!(
+                "{} repeated a race among those. Explore again once it is fixed.",
+                count(races, "other run")
+            ))?;
+        }
         if skipped > 0 {
             print(&format!("Not finished: the budget has left {} untried.", count(skipped, "fault")))?;
         }

@@ -44,6 +44,8 @@ pub(super) struct Baseline {
     /// It is locked during a further run, so that other jobs wait for the result.
     repetitions: Mutex<u32>,
     slow_run: OnceCell<()>,
+    /// The final states that a lagging watch alone has led to, each with its trial.
+    races: RefCell<Vec<(Trial, Vec<Value>)>>,
 }
 
 /// A run without a fault.
@@ -73,6 +75,8 @@ pub(super) struct Ending {
     objects: Vec<Value>,
     /// The differences that have turned out to occur without a fault too.
     pub(super) dismissed: Vec<String>,
+    /// The earlier trial in which a lagging watch has led to the same differences.
+    pub(super) race: Option<Trial>,
     /// Whether the differences were still changing.
     pub(super) is_changing: bool,
     /// Whether the operator has written after `--recovery`.
@@ -91,6 +95,12 @@ pub(super) struct Runner<'a> {
 }
 
 impl Baseline {
+    fn race_with(&self, differences: &[String]) -> Option<Trial> {
+        let is_same =
+            |objects: &[Value]| !differences.is_empty() && self.expected.borrow().differences(objects) == differences;
+        self.races.borrow().iter().find(|(_, objects)| is_same(objects)).map(|(trial, _)| trial.clone())
+    }
+
     /// On two testbeds the runs are simultaneous, which shows that the operator and the test allow that.
     pub(super) async fn measure(testbeds: &[Testbed], options: &Options) -> anyhow::Result<Self> {
         let (first, second) = match testbeds {
@@ -108,6 +118,7 @@ impl Baseline {
             first: State::of(&first.objects),
             repetitions: Mutex::new(0),
             slow_run: OnceCell::new(),
+            races: RefCell::default(),
             test_duration: first.test_duration.max(second.test_duration),
             is_finished: first.is_finished,
             requests: first.requests,
@@ -196,7 +207,11 @@ pub(super) async fn run_trial(
     trial: &Trial,
 ) -> anyhow::Result<Run> {
     let mut run = run_with_fault(testbed, options, baseline, trial).await?;
-    if run.ending.differences.is_empty() || !run.failures.is_empty() || run.ending.is_changing {
+    if run.ending.differences.is_empty()
+        || !run.failures.is_empty()
+        || run.ending.is_changing
+        || run.ending.race.is_some()
+    {
         return Ok(run);
     }
     if run.ending.wrote_late {
@@ -218,6 +233,10 @@ pub(super) async fn run_trial(
     let remaining = remaining();
     (run.ending.differences, run.ending.dismissed) =
         run.ending.differences.into_iter().partition(|it| remaining.contains(it));
+    run.ending.race = baseline.race_with(&remaining);
+    if matches!(trial, Trial::HoldEvents(_)) && run.ending.race.is_none() && !remaining.is_empty() {
+        baseline.races.borrow_mut().push((trial.clone(), run.ending.objects.clone()));
+    }
     Ok(run)
 }
 
@@ -275,12 +294,13 @@ impl<'a> Runner<'a> {
     /// Waits until the operator is `quiet` in the expected state, for `--recovery`, `extra` and `confirm` together.
     pub(super) async fn wait_for_state(
         &self,
-        expected: &RefCell<Expected>,
+        baseline: &Baseline,
         quiet: Duration,
         extra: Duration,
         confirm: Duration,
     ) -> anyhow::Result<Ending> {
         let started = Instant::now();
+        let expected = &baseline.expected;
         let recovery = self.options.recovery + extra;
         let mut changed_at = None;
         let mut previous = None;
@@ -304,6 +324,11 @@ impl<'a> Runner<'a> {
                 let is_slow =
                     elapsed > recovery && (is_repeated || !expected.borrow().differences(&previous_objects).is_empty());
                 return Ok(Ending { delay: is_slow.then_some(elapsed), ..Ending::default() });
+            }
+            if elapsed >= recovery
+                && let race @ Some(_) = baseline.race_with(&differences)
+            {
+                return Ok(Ending { differences, race, ..Ending::default() });
             }
             let writes = self.count_writes().await?;
             if elapsed < recovery || timely_writes.is_none() {
