@@ -127,6 +127,9 @@ def deletion_by_name(widget, cached):
 
 def missed_pause(widget, cached):
     """The bug: the child is replaced only if the operator sees the Widget paused."""
+    if not is_planted:
+        # On an older view, it would delete the current child.
+        widget = cluster.request("GET", f"{WIDGETS}/{widget['metadata']['name']}")
     child = next(filter(is_child, cached), None)
     is_outdated = child and child["data"].get("size") != widget["spec"]["size"]
     if child and (widget["spec"].get("paused") or (is_outdated and not is_planted)):
