@@ -36,6 +36,8 @@ impl Target {
         let pod = match &desired.mirror {
             Some(mirror) => mirror,
             None if view::is_static(&desired.pod) => return None,
+            // A restore may bring the Pod back with the same UID. A terminal status would then keep it from starting.
+            None if desired.gone => return None,
             None => &desired.pod,
         };
         Some(Self {
@@ -243,5 +245,18 @@ fn condition(condition: &PodCondition) -> Value {
 impl std::fmt::Debug for Reporter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reporter").field("address", &self.address).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_that_is_gone_gets_no_status() {
+        let pod = serde_json::from_value(serde_json::json!({"metadata": {"name": "a", "uid": "1"}})).unwrap();
+        let present = Desired::new(Arc::new(pod), trireme_telemetry::Cause::default());
+        assert!(Target::for_pod(&present).is_some());
+        assert!(Target::for_pod(&Desired { gone: true, ..present }).is_none());
     }
 }
