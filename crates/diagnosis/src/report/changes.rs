@@ -285,6 +285,10 @@ pub(crate) fn can_cause(
         }
         // Nothing is known about the fields of a custom resource, and its operator may read any configuration.
         _ if facts.get(object).is_some_and(Object::is_custom) => &["spec"],
+        // A built-in controller observes every valid change, unless it lacks a permission.
+        (_, Reason::NotObserved) if !facts.get(&facts.about).is_some_and(Object::is_custom) => {
+            return matches!(kind, "ClusterRole" | "ClusterRoleBinding");
+        }
         (Component::Image, _) => &["image", "imagePullPolicy", "imagePullSecrets", "serviceAccountName", "data"],
         (_, Reason::OOMKilled) => &["resources", "image", "env", "envFrom", "args", "command", "data"],
         (Component::Scheduler, _) => SCHEDULING_FIELDS,
@@ -306,13 +310,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_change_is_blamed_for_a_deliberate_state_or_a_stalled_kubelet() {
+    fn no_change_is_blamed_for_a_deliberate_state_or_a_stalled_component() {
         let set = Subject::new("StatefulSet", "default", "db");
         let facts = Facts::new(jiff::Timestamp::UNIX_EPOCH, set.clone());
         let is_blamed = |fault| can_cause(&facts, fault, &set, Some("spec.template.spec.containers[c].image"));
         assert!(is_blamed((Component::Workload, &Reason::CrashLoopBackOff)));
         assert!(!is_blamed((Component::Client, &Reason::UpdateOnDelete)));
         assert!(!is_blamed((Component::Kubelet, &Reason::Terminating)));
+        assert!(!is_blamed((Component::Controllers, &Reason::NotObserved)));
     }
 
     #[test]
