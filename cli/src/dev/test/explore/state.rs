@@ -1,13 +1,14 @@
 //! The state in which a run ends, without what differs between any two runs. No I/O.
 
 use std::{
+    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     sync::LazyLock,
 };
 
 use regex::Regex;
 use serde_json::Value;
-use trireme_machinery::meta;
+use trireme_machinery::{meta, tree};
 use trireme_testing::fault::LEADER_ANNOTATION;
 
 use super::names::Names;
@@ -43,15 +44,25 @@ static VOLATILE: LazyLock<Option<Regex>> = LazyLock::new(|| {
 });
 
 /// The objects by kind and name. Those with random names share an entry if nothing else tells them apart.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct State(BTreeMap<String, Group>);
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Group {
-    count: usize,
-    /// The sorted values of each field.
-    fields: BTreeMap<String, Vec<String>>,
+#[derive(Default)]
+pub(super) struct State {
+    groups: BTreeMap<String, Group>,
+    aliases: Aliases,
 }
+
+#[derive(Default)]
+struct Group {
+    objects: Vec<Value>,
+    /// Computed only for a group that differs. A run leaves most of a cluster alone, such as its roles and definitions.
+    fields: OnceCell<Fields>,
+}
+
+/// The sorted values of each field.
+type Fields = BTreeMap<String, Vec<String>>;
+
+/// The pattern that stands for each random name.
+#[derive(Default)]
+struct Aliases(BTreeMap<String, String>);
 
 impl State {
     pub(super) fn of(objects: &[Value]) -> Self {
@@ -60,34 +71,62 @@ impl State {
 
     fn new(objects: &[Value], names: &Names) -> Self {
         let aliased = objects.iter().filter(|object| !IGNORED_KINDS.contains(&meta::kind(object)));
-        let aliases = BTreeMap::from_iter(aliased.filter_map(|it| Some((meta::name(it), names.alias(it)?))));
-        let normalize = |text: &str| {
-            let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '-';
-            let words = text.split_inclusive(is_separator).map(|word| {
-                let name = word.trim_end_matches(is_separator);
-                aliases.get(name).map_or_else(|| word.to_owned(), |alias| format!("{alias}{}", &word[name.len()..]))
-            });
-            let text = aliases.get(text).cloned().unwrap_or_else(|| words.collect());
-            VOLATILE.as_ref().map_or(text.clone(), |volatile| volatile.replace_all(&text, "*").into_owned())
-        };
+        let aliases = Aliases(aliased.filter_map(|it| Some((meta::name(it).to_owned(), names.alias(it)?))).collect());
         let mut groups = BTreeMap::<String, Group>::new();
         for object in objects.iter().filter(|object| is_compared(object)) {
-            let name = format!("{}/{}", normalize(meta::namespace(object)), normalize(meta::name(object)));
-            let key =
-                format!("{} {}{}", meta::kind(object), name.trim_start_matches('/'), normalize(&names.traits(object)));
-            let group = groups.entry(key).or_default();
-            group.count += 1;
-            flatten("", object, &mut |path, value| {
-                group.fields.entry(normalize(path)).or_default().push(normalize(value))
-            });
+            let [namespace, name, traits] =
+                [meta::namespace(object), meta::name(object), &names.traits(object)].map(|it| aliases.normalize(it));
+            let path = format!("{namespace}/{name}");
+            let key = format!("{} {}{traits}", meta::kind(object), path.trim_start_matches('/'));
+            groups.entry(key).or_default().objects.push(without_identity(object));
         }
-        groups.values_mut().flat_map(|group| group.fields.values_mut()).for_each(|values| values.sort());
-        Self(groups)
+        Self { groups, aliases }
+    }
+
+    fn fields<'a>(&self, group: &'a Group) -> &'a Fields {
+        group.fields.get_or_init(|| {
+            let mut fields = Fields::new();
+            for object in &group.objects {
+                flatten("", object, &mut |path, value| {
+                    fields.entry(self.aliases.normalize(path)).or_default().push(self.aliases.normalize(value));
+                });
+            }
+            fields.values_mut().for_each(|values| values.sort());
+            fields
+        })
     }
 
     fn has(&self, (object, field): &(String, String)) -> bool {
-        self.0.get(object).is_some_and(|group| group.fields.contains_key(field))
+        self.groups.get(object).is_some_and(|group| self.fields(group).contains_key(field))
     }
+}
+
+impl PartialEq for State {
+    fn eq(&self, other: &Self) -> bool {
+        compare(self, other).is_empty()
+    }
+}
+
+impl Aliases {
+    /// Replaces the random names and the [`VOLATILE`] parts of a text.
+    fn normalize(&self, text: &str) -> String {
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '-';
+        let words = text.split_inclusive(is_separator).map(|word| {
+            let name = word.trim_end_matches(is_separator);
+            self.0.get(name).map_or_else(|| word.to_owned(), |alias| format!("{alias}{}", &word[name.len()..]))
+        });
+        let text = self.0.get(text).cloned().unwrap_or_else(|| words.collect());
+        VOLATILE.as_ref().map_or(text.clone(), |volatile| volatile.replace_all(&text, "*").into_owned())
+    }
+}
+
+/// A copy without the metadata in which two forks differ even if neither has changed the object.
+fn without_identity(object: &Value) -> Value {
+    let mut copy = object.clone();
+    for field in ["uid", "creationTimestamp", "resourceVersion", "managedFields"] {
+        tree::remove(&mut copy, &["metadata", field]);
+    }
+    copy
 }
 
 fn is_compared(object: &Value) -> bool {
@@ -210,15 +249,19 @@ fn parent((object, field): &(String, String)) -> (String, String) {
 fn compare(expected: &State, actual: &State) -> Vec<((String, String), String)> {
     let absent = Group::default();
     let mut differences = Vec::new();
-    for name in BTreeSet::from_iter(expected.0.keys().chain(actual.0.keys())) {
-        let [wanted, found] = [expected, actual].map(|state| state.0.get(name).unwrap_or(&absent));
-        if wanted.count != found.count {
-            differences
-                .push(((name.clone(), String::new()), format!("{name}: {} instead of {}", found.count, wanted.count)));
+    for name in BTreeSet::from_iter(expected.groups.keys().chain(actual.groups.keys())) {
+        let [wanted, found] = [expected, actual].map(|state| state.groups.get(name).unwrap_or(&absent));
+        if wanted.objects == found.objects {
             continue;
         }
-        for field in BTreeSet::from_iter(wanted.fields.keys().chain(found.fields.keys())) {
-            let [wanted, found] = [wanted, found].map(|group| group.fields.get(field));
+        if wanted.objects.len() != found.objects.len() {
+            let text = format!("{name}: {} instead of {}", found.objects.len(), wanted.objects.len());
+            differences.push(((name.clone(), String::new()), text));
+            continue;
+        }
+        let [wanted, found] = [expected.fields(wanted), actual.fields(found)];
+        for field in BTreeSet::from_iter(wanted.keys().chain(found.keys())) {
+            let [wanted, found] = [wanted, found].map(|fields| fields.get(field));
             let text = match name.starts_with("Secret ") {
                 _ if wanted == found => continue,
                 true => format!("{name}: {field} differs"),
@@ -331,6 +374,17 @@ mod tests {
         let expected = Expected::new(&run(json!([ready])), &run(json!([ready])));
         assert_eq!(expected.differences(&run(json!([ready, error("Error"), ready]))), [""; 0]);
         assert!(expected.differences(&run(json!([error("Ready")])))[0].contains("has nothing instead of True"));
+    }
+
+    #[test]
+    fn an_object_that_neither_fork_has_changed_is_not_taken_apart() {
+        let run = |fork: &str, size: u32| {
+            let role = json!({"kind": "Role", "metadata": {"name": "a", "uid": fork, "resourceVersion": fork}});
+            State::of(&[role, json!({"kind": "Widget", "metadata": {"name": "a"}, "size": size})])
+        };
+        let first = run("1", 1);
+        assert!(first == run("2", 1) && first != run("2", 2));
+        assert_eq!(["Role a", "Widget a"].map(|name| first.groups[name].fields.get().is_some()), [false, true]);
     }
 
     #[test]
