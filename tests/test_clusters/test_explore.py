@@ -110,6 +110,12 @@ def test_a_budget_is_reported_and_wrong_options_are_refused(trireme, tmp_path):
     assert "need --operator" in running.stderr
 
 
+def test_an_operator_that_does_not_start_has_its_output_shown(trireme):
+    command = [BINARY, "test", "explore", "--operator=echo unknown flag; false", "--recovery=1s", "--", "true"]
+    done = run(trireme, *command, check=False)
+    assert "wrote nothing" in done.stderr and "\nunknown flag" in done.stderr, done.stderr
+
+
 @pytest.mark.parametrize("name", [name for name in BUGS if name != "random_name"])
 def test_the_bug_is_found_and_its_twin_is_not_flagged(trireme, name):
     planted = explore(trireme, name, "planted")

@@ -63,6 +63,7 @@ pub(super) struct Report {
     outcomes: Vec<Outcome>,
     json: Option<(PathBuf, File)>,
     junit: Option<(PathBuf, File)>,
+    jobs: u8,
     started: Instant,
     last_progress: Option<Instant>,
 }
@@ -154,7 +155,14 @@ impl Report {
             file.map(|file| (path.to_owned(), file))
         };
         let [json, junit] = [&options.json, &options.junit].map(|path| path.as_deref().map(create).transpose());
-        Ok(Self { outcomes: Vec::new(), json: json?, junit: junit?, started: Instant::now(), last_progress: None })
+        Ok(Self {
+            outcomes: Vec::new(),
+            json: json?,
+            junit: junit?,
+            jobs: options.jobs,
+            started: Instant::now(),
+            last_progress: None,
+        })
     }
 
     pub(super) fn begin(&mut self, baseline: &Baseline, trials: &[Trial]) -> anyhow::Result<()> {
@@ -181,7 +189,7 @@ impl Report {
         if remaining > 0 && self.last_progress.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             self.last_progress = Some(Instant::now());
             let done = self.outcomes.len() - remaining;
-            let estimate = whole_seconds(self.started.elapsed().mul_f64(remaining as f64 / done as f64));
+            let estimate = whole_seconds(estimate(self.started.elapsed(), done, remaining, self.jobs));
             eprintln!("[{done}/{}] The other runs will take about {estimate}.", self.outcomes.len());
         }
         Ok(())
@@ -249,6 +257,11 @@ pub(super) fn print_unfinished_statuses(baseline: &Baseline) -> anyhow::Result<(
     })
 }
 
+/// The time that the remaining runs will take. When the first run ends, those of the other jobs are nearly done too.
+fn estimate(elapsed: Duration, done: usize, remaining: usize, jobs: u8) -> Duration {
+    elapsed.mul_f64(remaining as f64 / done.max(jobs.into()) as f64)
+}
+
 pub(super) fn describe(request: &Request) -> String {
     let object = format!("{}/{}", request.namespace, request.name);
     format!("{} {} {}", request.verb, request.resource, object.trim_matches('/'))
@@ -260,4 +273,15 @@ fn escape(text: &str) -> String {
 
 fn print(text: &str) -> anyhow::Result<()> {
     terminal::line(terminal::sanitize(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_estimate_counts_the_runs_of_all_jobs() {
+        let seconds = |elapsed, done, jobs| estimate(Duration::from_secs(elapsed), done, 24, jobs).as_secs();
+        assert_eq!([seconds(30, 1, 1), seconds(30, 1, 4), seconds(60, 8, 4)], [720, 180, 180]);
+    }
 }

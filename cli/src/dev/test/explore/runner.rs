@@ -3,6 +3,8 @@
 use std::{
     cell::{Cell, RefCell},
     fs::{self, File},
+    io,
+    path::Path,
     time::Duration,
 };
 
@@ -23,7 +25,7 @@ use super::{
 };
 
 const WRITE_VERBS: [&str; 5] = ["create", "update", "patch", "delete", "deletecollection"];
-/// The lines of output that are shown if the test fails without a fault.
+/// The lines of output that are shown if a run without a fault goes wrong.
 const LOG_LINES: usize = 20;
 /// How many differences cause a further run without a fault.
 const MAX_REPETITIONS: u32 = 4;
@@ -134,10 +136,7 @@ async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>
     let run = async {
         let started = Instant::now();
         if let Some(failure) = runner.test().await? {
-            let output = String::from_utf8_lossy(&fs::read(log.path())?).into_owned();
-            let lines = Vec::from_iter(output.lines());
-            let tail = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-            bail!("without any fault, {failure}. The last output of the test and the operator:\n{tail}");
+            bail!("without any fault, {failure}. {}", last_output(log.path())?);
         }
         let test_duration = started.elapsed();
         let deadline = Instant::now() + options.settle + options.recovery + options.confirm();
@@ -163,12 +162,20 @@ async fn reference(testbed: &Testbed, options: &Options, earlier: Option<&State>
         );
         ensure!(
             status.requests.iter().any(trial::is_work),
-            "the user {user} wrote nothing during the test, so there is no fault to try"
+            "the user {user} wrote nothing during the test, so there is no fault to try. {}",
+            last_output(log.path())?
         );
         let test_requests = testbed.status(Slot::Test).await?.requests;
         Ok(Reference { requests: status.requests, test_requests, test_duration, objects, is_finished })
     };
     runner.with_operator(run).await
+}
+
+fn last_output(log: &Path) -> io::Result<String> {
+    let output = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+    let lines = Vec::from_iter(output.lines());
+    let tail = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+    Ok(format!("The last output of the test and the operator:\n{tail}"))
 }
 
 /// A fault also delays the operator, and its run is watched for longer. This run does both without a fault.
