@@ -1,6 +1,9 @@
 //! Decoding the API server's JSON into typed objects.
 
-use serde::de::DeserializeOwned;
+use std::fmt;
+
+use serde::Deserialize as _;
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use trireme_machinery::codec::deep;
 
@@ -21,17 +24,49 @@ pub fn decode<T: DeserializeOwned>(expected: &str, body: &[u8]) -> Result<T, Err
     parse(body).or_else(retry).map_err(|error| Error::decode(expected, error))
 }
 
-/// The name of the object in a response body. The rest is skipped.
+/// The name of the object in a response body. The rest of the body is not read.
 pub(crate) fn decode_name(body: &[u8]) -> Option<String> {
-    #[derive(serde::Deserialize)]
-    struct Object {
-        metadata: Metadata,
+    let mut name = None;
+    let search = Search { path: &["metadata", "name"], found: &mut name };
+    // It fails if it has found the name, because it stops in the middle of the document.
+    let _ = search.deserialize(&mut serde_json::Deserializer::from_str(str::from_utf8(body).ok()?));
+    name
+}
+
+/// Reads a document as far as the string at a path.
+struct Search<'a> {
+    path: &'a [&'a str],
+    found: &'a mut Option<String>,
+}
+
+impl<'de> DeserializeSeed<'de> for Search<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        if !self.path.is_empty() {
+            return deserializer.deserialize_map(self);
+        }
+        *self.found = Some(String::deserialize(deserializer)?);
+        Ok(())
     }
-    #[derive(serde::Deserialize)]
-    struct Metadata {
-        name: String,
+}
+
+impl<'de> Visitor<'de> for Search<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
     }
-    Some(serde_json::from_str::<Object>(str::from_utf8(body).ok()?).ok()?.metadata.name)
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        while let Some(key) = members.next_key::<String>()? {
+            match self.path {
+                [wanted, path @ ..] if key == *wanted => return members.next_value_seed(Search { path, ..self }),
+                _ => members.next_value::<IgnoredAny>()?,
+            };
+        }
+        Ok(())
+    }
 }
 
 /// The same document without its `null` members, which Go reads as zero values and k8s-openapi rejects in some places,
@@ -60,7 +95,16 @@ fn replace_nulls(value: &mut Value) {
 mod tests {
     use k8s_openapi::api::core::v1::Service;
 
-    use super::decode;
+    use super::{decode, decode_name};
+
+    #[test]
+    fn only_the_name_in_the_metadata_is_the_objects_name() {
+        let name = |body: &str| decode_name(body.as_bytes());
+        let body =
+            r#"{"\u003c": {"name": "a"}, "metadata": {"labels": {"name": "b"}, "name": "c", "uid": "d"}, "spec": {}}"#;
+        assert_eq!(name(body).as_deref(), Some("c"));
+        assert_eq!([r#"{"name": "a", "metadata": {}}"#, r#"{"metadata": 1}"#, "["].map(name), [None, None, None]);
+    }
 
     #[test]
     fn a_condition_without_a_timestamp_is_readable() {

@@ -147,8 +147,16 @@ impl<K: Object> Api<K> {
     /// # Errors
     /// As for [`Self::create_with_retry`].
     pub async fn create_with_retry_for_name(&self, object: &K) -> Result<String, Error> {
-        let created = self.raw.create_with_retry(name_of(object), to_bytes(object)?, true).await?;
-        Ok(decode_name(&created).unwrap_or_else(|| name_of(object).to_owned()))
+        self.create_encoded_with_retry(name_of(object), to_bytes(object)?).await
+    }
+
+    /// Like [`Self::create_with_retry_for_name`], for the JSON of an object with this name.
+    ///
+    /// # Errors
+    /// As for [`Self::create_with_retry`].
+    pub async fn create_encoded_with_retry(&self, name: &str, json: Bytes) -> Result<String, Error> {
+        let created = self.raw.create_with_retry(name, json, true).await?;
+        Ok(decode_name(&created).unwrap_or_else(|| name.to_owned()))
     }
 
     /// Replaces an object. If it has a resourceVersion, the update is conditional on it.

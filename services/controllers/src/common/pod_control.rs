@@ -37,6 +37,33 @@ pub(crate) fn from_template<O: TypedResource>(template: &PodTemplateSpec, owner:
     }
 }
 
+/// A Pod's name, and the JSON that creates it.
+struct EncodedPod {
+    name: String,
+    json: String,
+}
+
+impl EncodedPod {
+    fn new(pod: &v1::Pod) -> Self {
+        // Every Pod has a JSON representation.
+        let json = trireme_codecs::encode(pod).ok().and_then(|json| String::from_utf8(json).ok());
+        Self { name: pod.metadata.name.clone().unwrap_or_default(), json: json.unwrap_or_default() }
+    }
+}
+
+/// Returns copies of a Pod with a generated name, each with a new name.
+fn replicas(model: &v1::Pod) -> impl Fn(usize) -> EncodedPod + use<> {
+    let prefix = model.metadata.generate_name.clone().unwrap_or_default();
+    let EncodedPod { name, json } = EncodedPod::new(model);
+    // The name is random, so no label or annotation before it has this text.
+    let parts = json.split_once(&format!(r#""name":"{name}""#)).unwrap_or_default();
+    let [before, after] = [parts.0, parts.1].map(str::to_owned);
+    move |_| {
+        let name = names::generate(&prefix);
+        EncodedPod { json: [&before, r#""name":""#, &name, "\"", &after].concat(), name }
+    }
+}
+
 /// The batch sizes, until `count` is reached or `should_continue` returns false.
 fn batches(count: usize, should_continue: impl Fn() -> bool) -> impl Iterator<Item = usize> {
     effects::slow_start_batch_sizes(count).take_while(move |_| should_continue())
@@ -52,10 +79,34 @@ impl PodControl {
         should_continue: impl Fn() -> bool,
         build_pod: impl Fn(usize) -> v1::Pod,
     ) -> Result<(), Error> {
+        self.create_encoded(owner, count, should_continue, |index| EncodedPod::new(&build_pod(index))).await
+    }
+
+    /// Like [`Self::create`], for Pods that differ only in their names. They are encoded once.
+    pub(crate) async fn create_replicas<O: TypedResource>(
+        &self,
+        owner: &O,
+        count: usize,
+        should_continue: impl Fn() -> bool,
+        template: &PodTemplateSpec,
+    ) -> Result<(), Error> {
+        if count == 0 {
+            return Ok(());
+        }
+        self.create_encoded(owner, count, should_continue, replicas(&from_template(template, owner))).await
+    }
+
+    async fn create_encoded<O: TypedResource>(
+        &self,
+        owner: &O,
+        count: usize,
+        should_continue: impl Fn() -> bool,
+        encode_pod: impl Fn(usize) -> EncodedPod,
+    ) -> Result<(), Error> {
         let mut indexes = 0..count;
         for size in batches(count, should_continue) {
-            let pods: Vec<_> = indexes.by_ref().take(size).map(&build_pod).collect();
-            match run_all(pods.iter().map(|pod| self.create_one(owner, pod)).collect()).await {
+            let creates = indexes.by_ref().take(size).map(|index| self.create_one(owner, encode_pod(index))).collect();
+            match run_all(creates).await {
                 Err(error) if error.is_namespace_terminating() => break,
                 other => other?,
             }
@@ -64,9 +115,9 @@ impl PodControl {
     }
 
     /// Creates one Pod.
-    async fn create_one<O: TypedResource>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
-        let namespace = owner.meta().namespace.clone().unwrap_or_default();
-        match self.client.namespaced(namespace).create_with_retry_for_name(pod).await {
+    async fn create_one<O: TypedResource>(&self, owner: &O, pod: EncodedPod) -> Result<(), Error> {
+        let api = self.client.namespaced::<v1::Pod>(owner.meta().namespace.clone().unwrap_or_default());
+        match api.create_encoded_with_retry(&pod.name, pod.json.into()).await {
             Ok(name) => {
                 self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));
                 Ok(())
@@ -106,7 +157,21 @@ impl PodControl {
 mod tests {
     use std::cell::Cell;
 
-    use super::batches;
+    use k8s_openapi::api::apps::v1::ReplicaSet;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn replicas_differ_from_their_model_only_in_the_name() {
+        let owner: ReplicaSet = serde_json::from_value(json!({"metadata": {"name": "web", "uid": "u"}})).unwrap();
+        let template = json!({"metadata": {"labels": {"name": "web"}}, "spec": {"containers": [{"name": "web"}]}});
+        let mut model = from_template(&serde_json::from_value(template).unwrap(), &owner);
+        let [first, second] = [0, 1].map(replicas(&model));
+        assert!(first.name.starts_with("web-") && first.name != second.name);
+        model.metadata.name = Some(first.name);
+        assert_eq!(first.json, EncodedPod::new(&model).json);
+    }
 
     #[test]
     fn pods_are_created_in_growing_batches() {

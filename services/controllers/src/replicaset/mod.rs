@@ -9,7 +9,7 @@ use std::time::Duration;
 use trireme_client::{Action, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
 use crate::cluster::{BY_OWNER, Cluster, PODS_BY_CONTROLLER, candidate_pods};
-use crate::common::pod_control::{PodControl, from_template};
+use crate::common::pod_control::PodControl;
 use crate::common::waits::{self, Waits};
 use crate::common::{adopt, owner, pods};
 use crate::slim::Pod;
@@ -75,9 +75,7 @@ impl<K: Replicated> Reconciler for Replicas<K> {
             latest.is_some_and(|set| set.uid() == object.uid() && set.meta().generation == object.meta().generation)
         };
         let result = async {
-            self.pod_control
-                .create(&*object, plan.create, should_continue, |_| from_template(&template, &*object))
-                .await?;
+            self.pod_control.create_replicas(&*object, plan.create, should_continue, &template).await?;
             self.pod_control.delete(&*object, &plan.delete).await
         }
         .await;
