@@ -13,7 +13,8 @@ use crate::{Kind, builtin};
 #[derive(Debug, Clone, Default)]
 pub struct Registry {
     kinds: Vec<Arc<Kind>>,
-    by_resource: HashMap<(String, String, String), Arc<Kind>>,
+    /// By the plural name alone, so that the several lookups of each request build no key.
+    by_plural: HashMap<String, Vec<Arc<Kind>>>,
     by_kind: HashMap<(String, String, String), Arc<Kind>>,
     /// By storage prefix. Kinds that share one are versions of the same objects.
     by_storage: HashMap<String, Vec<Arc<Kind>>>,
@@ -36,9 +37,8 @@ impl Registry {
     /// Adds a kind, replacing any with the same resource.
     pub fn insert(&mut self, kind: Arc<Kind>) {
         self.remove(&kind.group, &kind.version, &kind.plural);
-        let key = |name: &str| (kind.group.clone(), kind.version.clone(), name.to_owned());
-        self.by_resource.insert(key(&kind.plural), kind.clone());
-        self.by_kind.insert(key(&kind.kind), kind.clone());
+        self.by_plural.entry(kind.plural.clone()).or_default().push(kind.clone());
+        self.by_kind.insert((kind.group.clone(), kind.version.clone(), kind.kind.clone()), kind.clone());
         if !kind.storage.is_empty() {
             self.by_storage.entry(kind.storage.clone()).or_default().push(kind.clone());
         }
@@ -47,7 +47,8 @@ impl Registry {
 
     /// Removes a kind.
     pub fn remove(&mut self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
-        let kind = self.by_resource.remove(&(group.to_owned(), version.to_owned(), resource.to_owned()))?;
+        let kind = self.by_resource(group, version, resource)?;
+        self.by_plural.get_mut(resource)?.retain(|k| !Arc::ptr_eq(k, &kind));
         self.by_kind.remove(&(group.to_owned(), version.to_owned(), kind.kind.clone()));
         self.kinds.retain(|k| !Arc::ptr_eq(k, &kind));
         if let Some(versions) = self.by_storage.get_mut(&kind.storage) {
@@ -58,7 +59,7 @@ impl Registry {
 
     /// The kind of a resource.
     pub fn by_resource(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
-        self.by_resource.get(&(group.to_owned(), version.to_owned(), resource.to_owned())).cloned()
+        self.by_plural.get(resource)?.iter().find(|kind| kind.group == group && kind.version == version).cloned()
     }
 
     /// The kind of that name.

@@ -42,6 +42,7 @@ mod shards;
 mod startup;
 mod store_outage;
 mod streams;
+mod templates;
 mod unstored;
 mod watches;
 mod webhooks;

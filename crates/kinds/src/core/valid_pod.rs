@@ -10,13 +10,16 @@ use crate::{Kind, metadata};
 
 /// Admission gives each Pod a volume with this prefix and five random characters.
 const TOKEN_PREFIX: &str = "kube-api-access-";
+/// The metadata that differs between the Pods of one template.
+const OWN_METADATA: [&str; 3] = ["name", "uid", "creationTimestamp"];
 
 /// A new Pod that had no errors and no warnings.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ValidPod {
     spec: Value,
-    annotations: Value,
+    /// Without `managedFields`, which have the time of their request.
+    metadata: Value,
 }
 
 /// The names of the token volumes of two Pods.
@@ -28,16 +31,30 @@ impl ValidPod {
     pub fn new(pod: &Value) -> Option<Self> {
         let spec = &pod["spec"];
         let has_ephemeral = tree::items(&spec["volumes"]).any(|volume| !volume["ephemeral"].is_null());
-        (!has_ephemeral).then(|| Self { spec: spec.clone(), annotations: pod["metadata"]["annotations"].clone() })
+        let mut metadata = pod["metadata"].clone();
+        tree::remove(&mut metadata, &["managedFields"]);
+        (!has_ephemeral).then(|| Self { spec: spec.clone(), metadata })
+    }
+
+    /// The name of a Pod's token volume. Apart from it, all Pods that one [`ValidPod`] covers have the same spec.
+    pub fn token_volume(pod: &Value) -> Option<&str> {
+        token_volume(&pod["spec"])
     }
 
     /// Whether another new Pod is certain to have no errors and no warnings either.
     pub fn covers(&self, kind: &Kind, pod: &Value) -> bool {
         let spec = &pod["spec"];
-        pod["metadata"]["annotations"] == self.annotations
+        pod["metadata"]["annotations"] == self.metadata["annotations"]
             && Tokens(token_volume(&self.spec), token_volume(spec)).are_equal(["", "spec"], &self.spec, spec)
             && names::is_dns1123_label(meta::name(pod)).is_empty()
-            && metadata::validate(kind, pod).is_empty()
+            && (self.has_metadata_of(pod) || metadata::validate(kind, pod).is_empty())
+    }
+
+    fn has_metadata_of(&self, pod: &Value) -> bool {
+        let [first, second] = [&self.metadata, &pod["metadata"]].map(|metadata| {
+            metadata.as_object().into_iter().flatten().filter(|(field, _)| !OWN_METADATA.contains(&field.as_str()))
+        });
+        first.eq(second)
     }
 }
 

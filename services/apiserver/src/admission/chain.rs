@@ -53,6 +53,11 @@ pub(crate) trait Plugin: Send + Sync {
         false
     }
 
+    /// Whether the plugin may show a webhook or a policy an object of a resource with this plural name.
+    fn may_expose(&self, _resource: &str) -> bool {
+        false
+    }
+
     /// Mutates the object before it is validated.
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let _ = attributes;
@@ -219,6 +224,11 @@ impl Chain {
     /// Whether admission may take long for a write of a resource with this plural name.
     pub(crate) fn is_costly(&self, resource: &str) -> bool {
         self.plugins.iter().any(|plugin| plugin.is_costly(resource))
+    }
+
+    /// Whether a webhook or a policy may see an object of a resource with this plural name.
+    pub(crate) fn may_expose(&self, resource: &str) -> bool {
+        self.plugins.iter().any(|plugin| plugin.may_expose(resource))
     }
 
     /// Runs every plugin's mutating phase, and runs it again if a webhook or policy changed the object.

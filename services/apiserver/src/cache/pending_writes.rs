@@ -1,10 +1,10 @@
 //! The objects that this API server is writing. When an event carries the value that was sent, the cache reuses the
 //! object instead of decrypting and parsing it again.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use trireme_proto::mvccpb::KeyValue;
@@ -50,7 +50,7 @@ pub(super) fn channel() -> (mpsc::Sender<PendingWrite>, PendingWriteQueue) {
 
 impl PendingWrites {
     pub(super) fn new(announcements: PendingWriteQueue) -> Self {
-        Self { announcements, by_key: HashMap::new() }
+        Self { announcements, by_key: HashMap::default() }
     }
 
     /// Receives the queued announcements. A write is announced before it is sent, and therefore before its event.
@@ -93,7 +93,10 @@ mod tests {
 
     fn pending_write(value: &Bytes) -> PendingWrite {
         let object = json!({"metadata": {"name": "x", "namespace": "a"}, "data": {"k": "v"}});
-        PendingWrite { value: value.clone(), object: Arc::new(codec().write(KEY, &object, None).1.unwrap()) }
+        PendingWrite {
+            value: value.clone(),
+            object: Arc::new(codec().write(KEY, &object, Default::default()).1.unwrap()),
+        }
     }
 
     /// Returns the cached object after each event, given that it was announced as `value`. The values cannot be

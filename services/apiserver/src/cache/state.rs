@@ -42,7 +42,7 @@ pub(super) struct Shared {
 pub(super) struct State {
     root: Arc<str>,
     encryption: Encryption,
-    resources: HashMap<String, Resource>,
+    resources: foldhash::HashMap<String, Resource>,
     definitions: Definitions,
     /// The progress so far. It is published only while it is synced.
     head: Head,

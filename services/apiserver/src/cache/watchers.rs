@@ -3,7 +3,6 @@
 //! With 5,000 kubelets, a Pod's change reaches one watcher without visiting the others. The index only narrows the
 //! candidates; each watcher's selection decides.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::sync::mpsc::error::TrySendError;
@@ -15,7 +14,7 @@ const NAME: &str = "metadata.name";
 /// The fields by whose value watchers are indexed, most selective first.
 const INDEXED_FIELDS: [&str; 2] = [NAME, NODE_NAME];
 
-type Index = HashMap<Box<str>, Vec<Watcher>>;
+type Index = foldhash::HashMap<Box<str>, Vec<Watcher>>;
 
 /// The actor's side of a running watch.
 pub(super) struct Watcher {

@@ -9,10 +9,11 @@ use trireme_machinery::{meta, names};
 use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
+use super::rendered::Rendered;
 use super::templates::Template;
 use super::update::Decode;
 use super::versions::dry_run_result;
-use super::write_op::WriteOp;
+use super::write_op::{Validated, WriteOp};
 use super::{ObjectBody, definition_guard};
 use crate::admission::Operation;
 use crate::auth::Attributes;
@@ -93,20 +94,26 @@ impl Engine {
         let (context, target) = (write.context, write.target);
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         wipe_system_fields(&mut object);
-        if let Some(managed_fields) = template.and_then(|template| template.managed_fields(context)) {
-            meta::set_managed_fields(&mut object, managed_fields);
-        } else if write.admit == RunAdmission::Yes || context.internal {
-            write.field_manager(options).track(None, &mut object).await;
-            if let Some(template) = template {
-                template.keep_managed_fields(&object);
-            }
+        // A dry run returns the parsed object, and webhooks and policies may read or change any part of it.
+        let admission = &self.components()?.admission;
+        let rendering = template.filter(|_| !options.dry_run && !admission.may_expose(&target.kind.plural));
+        let rendered = rendering.and_then(|template| template.rendered.get());
+        if rendered.is_none() {
+            record_ownership(write, &mut object, template, options).await;
         }
         write.mutate(&mut object, None).await?;
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         let generated = generate_name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);
-        let linked_writes = write.validate(&mut object, None, template).await?;
+        let Validated { linked_writes, matches_template } = write.validate(&mut object, None, template).await?;
+        let parts = rendered.map(|rendered| rendered.complete(&target.kind, &mut object, matches_template));
+        if parts.is_none() {
+            target.kind.normalize_for_storage(&mut object);
+            if let Some(template) = rendering.filter(|_| matches_template) {
+                template.rendered.get_or_init(|| Rendered::new(&object));
+            }
+        }
 
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
@@ -122,7 +129,8 @@ impl Engine {
             let reason = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, reason));
         }
-        match write.persist(&key, None, Some(object), linked_writes).await? {
+        let raw = parts.as_ref().map(|parts| parts.as_raw()).unwrap_or_default();
+        match write.persist(&key, None, Some(object), linked_writes, raw).await? {
             CommitOutcome::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
             CommitOutcome::Conflict(_) if generated => Ok(Err(already_exists(target, &name, generated))),
             CommitOutcome::Conflict(_) => Err(already_exists(target, &name, generated)),
@@ -163,6 +171,23 @@ impl Engine {
     ) -> Result<Option<Arc<dyn LinkedWrites>>, Status> {
         let key = (kind.group.clone(), kind.plural.clone());
         Ok(self.components()?.linked_writes.get(&key).cloned())
+    }
+}
+
+/// Sets the managed fields of a new object.
+async fn record_ownership(
+    write: &WriteOp<'_>,
+    object: &mut Value,
+    template: Option<&Template>,
+    options: &WriteOptions,
+) {
+    if let Some(managed_fields) = template.and_then(|template| template.managed_fields(write.context)) {
+        meta::set_managed_fields(object, managed_fields);
+    } else if write.admit == RunAdmission::Yes || write.context.internal {
+        write.field_manager(options).track(None, object).await;
+        if let Some(template) = template {
+            template.keep_managed_fields(object);
+        }
     }
 }
 

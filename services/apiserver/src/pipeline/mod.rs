@@ -33,6 +33,7 @@ mod ownership;
 mod patch;
 mod persist;
 mod read;
+mod rendered;
 mod request_metrics;
 mod response;
 mod scale;

@@ -18,7 +18,7 @@ use super::fence::{epoch_changed_message, object_name, shard_lease_lost};
 use crate::error::Error;
 use crate::input::{controller_revision, decode};
 use crate::storage::txn::Change;
-use crate::storage::{Outcome, Transaction, causes, codec};
+use crate::storage::{Outcome, RawParts, Transaction, causes, codec};
 use crate::types::{Context, LinkedWrite, Stored};
 
 /// A write of one object.
@@ -101,12 +101,13 @@ impl Engine {
         context: &Context,
         (key, old): (&'a str, Option<&'a Stored>),
         write: &Write<'_>,
+        raw: RawParts<'_>,
     ) -> Result<EncodedWrite<'a>, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
         let raw_data = controller_revision::raw_data_to_store(context, write.kind, old, write.new);
-        let raw_data = raw_data.as_deref().map(|text| (controller_revision::DATA, text));
-        let (json, pending_object) = write.new.map(|new| codec.write(key, new, raw_data)).unzip();
+        let member = raw_data.as_deref().map(|text| (controller_revision::DATA, text)).or(raw.member);
+        let (json, pending_object) = write.new.map(|new| codec.write(key, new, RawParts { member, ..raw })).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
         if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
             return Err(decode::too_deep_error());

@@ -2,6 +2,7 @@
 //! one ReplicaSet do. Admission runs for every Pod, and a spec is validated again if admission has left it different.
 
 use std::borrow::Cow;
+use std::hash::{BuildHasher as _, Hash, Hasher};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -13,6 +14,7 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{meta, time};
 use trireme_service::cache::LookupCache;
 
+use super::rendered::Rendered;
 use crate::input::options::media_type;
 use crate::types::{Context, Request};
 
@@ -31,6 +33,7 @@ pub(super) struct Template {
     managed_fields: OnceLock<Vec<Value>>,
     /// The first Pod that had no errors and no warnings after admission.
     pub(super) valid: OnceLock<Option<ValidPod>>,
+    pub(super) rendered: OnceLock<Rendered>,
 }
 
 /// A request's template, and the name that sets it apart.
@@ -40,13 +43,20 @@ pub(super) struct Instance {
 }
 
 /// Everything that a [`Template`] depends on.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq)]
 struct Key {
     body_without_name: Vec<u8>,
     name_offset: Option<usize>,
     content_type: String,
     query: Vec<(String, String)>,
     user_agent: String,
+}
+
+/// The cache's own hasher is slow for a whole body. With so few entries, collisions cost little.
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(foldhash::fast::FixedState::default().hash_one(&self.body_without_name));
+    }
 }
 
 #[derive(Deserialize)]

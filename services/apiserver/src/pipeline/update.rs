@@ -167,7 +167,8 @@ impl Engine {
         write.mutate(&mut new, Some(&old)).await?;
         check_version(target, &mut new, stored)?;
         preserve_system_fields(&mut new, &old);
-        let linked_writes = write.validate(&mut new, Some((stored, &old)), None).await?;
+        let linked_writes = write.validate(&mut new, Some((stored, &old)), None).await?.linked_writes;
+        target.kind.normalize_for_storage(&mut new);
         change.validate(&new, &old).await?;
 
         if is_unchanged(&new, &old) {

@@ -31,6 +31,7 @@ use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
 use crate::error::Error;
 use crate::input::options::WriteOptions;
+use crate::storage::RawParts;
 use crate::types::{Context, LinkedWrite, Stored};
 
 /// One write, and the state shared by its attempts.
@@ -60,6 +61,13 @@ pub(super) type ReplacedObject<'a> = (&'a Stored, Cow<'a, Value>);
 
 /// The result of an attempt. The inner error is the conflicting version.
 pub(super) type AttemptResult<T> = Result<Result<T, BaseVersion>, Status>;
+
+/// The result of validation.
+pub(super) struct Validated {
+    pub(super) linked_writes: Vec<LinkedWrite>,
+    /// Whether the object is a Pod with the spec that its template has recorded as valid.
+    pub(super) matches_template: bool,
+}
 
 /// The version that an attempt starts from.
 pub(super) struct BaseVersion {
@@ -126,13 +134,13 @@ impl WriteOp<'_> {
         Ok(())
     }
 
-    /// Prepares and validates the object for storage. Returns its linked writes.
+    /// Prepares and validates the object. It must then be normalized for storage.
     pub(super) async fn validate(
         &self,
         object: &mut Value,
         old: Option<OldObject<'_>>,
         template: Option<&Template>,
-    ) -> Result<Vec<LinkedWrite>, Status> {
+    ) -> Result<Validated, Status> {
         let (context, kind) = (self.context, &self.target.kind);
         let old_value = old.map(|(_, old_value)| old_value);
         if let Some(error) = kind.custom.as_ref().and_then(|custom| custom.check_defaulted(object, old_value)) {
@@ -161,13 +169,12 @@ impl WriteOp<'_> {
             objects: self.engine,
         };
         let errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
-        self.check_rules(object, old, template, errors)?;
+        let matches_template = self.check_rules(object, old, template, errors)?;
         if old_value.is_none() && self.admit == RunAdmission::Yes {
             self.engine.authorize_create(context).await?;
         }
         self.admit_validating(object, old_value).await?;
-        kind.normalize_for_storage(object);
-        Ok(linked_writes)
+        Ok(Validated { linked_writes, matches_template })
     }
 
     async fn linked_writes(&self, object: &mut Value, old: Option<&Value>) -> Result<Vec<LinkedWrite>, Status> {
@@ -181,14 +188,15 @@ impl WriteOp<'_> {
         }
     }
 
-    /// Rejects the object with these errors and the kind's, or else reports the kind's warnings.
+    /// Rejects the object with these errors and the kind's, or else reports the kind's warnings. Returns whether the
+    /// template has made that unnecessary.
     fn check_rules(
         &self,
         object: &Value,
         old: Option<OldObject<'_>>,
         template: Option<&Template>,
         mut errors: ErrorList,
-    ) -> Result<(), Status> {
+    ) -> Result<bool, Status> {
         let context = self.context;
         let kind = &self.target.kind;
         let _step = context.trace.step("validate");
@@ -196,7 +204,7 @@ impl WriteOp<'_> {
         let template = template.filter(|_| errors.is_empty() && matches!(validated, Cow::Borrowed(_)));
         if template.and_then(|template| template.valid.get()?.as_ref()).is_some_and(|valid| valid.covers(kind, object))
         {
-            return Ok(());
+            return Ok(true);
         }
         errors.extend(match old {
             None => mutation::with_kind_context(context, |hooks| kind.validate_create(&validated, hooks)),
@@ -214,7 +222,7 @@ impl WriteOp<'_> {
             template.valid.get_or_init(|| ValidPod::new(object));
         }
         warnings.into_iter().for_each(|warning| context.warn(warning));
-        Ok(())
+        Ok(false)
     }
 
     /// Runs validating admission on the final object. Plugins can no longer change it.
@@ -257,6 +265,7 @@ impl WriteOp<'_> {
         old: Option<ReplacedObject<'_>>,
         new: Option<Value>,
         linked_writes: Vec<LinkedWrite>,
+        mut raw: RawParts<'_>,
     ) -> Result<CommitOutcome, Status> {
         let (engine, kind) = (self.engine, &self.target.kind);
         let stored_kind = engine.codec(kind)?.kind;
@@ -275,7 +284,7 @@ impl WriteOp<'_> {
                 let (old, new) = (old.take().or_else(|| Some(Cow::Owned(stored?.value()))), new.take());
                 let (old, new) = (stored.zip(old.as_deref()), new.as_ref());
                 let write = Write { kind: &stored_kind, key, old, new, linked_writes: &linked_writes };
-                engine.encode_write(self.context, (key, stored), &write).await?
+                engine.encode_write(self.context, (key, stored), &write, std::mem::take(&mut raw)).await?
             };
             match engine.commit(self.context, &mut encoded).await {
                 Err(rejection) if self.may_drop_managed_fields && rejection == Error::TooLarge.status() => {
@@ -295,7 +304,7 @@ impl WriteOp<'_> {
         new: Option<Value>,
         linked_writes: Vec<LinkedWrite>,
     ) -> AttemptResult<Arc<Stored>> {
-        Ok(match self.persist(key, Some(old), new, linked_writes).await? {
+        Ok(match self.persist(key, Some(old), new, linked_writes, RawParts::default()).await? {
             CommitOutcome::Done(stored) => Ok(stored),
             CommitOutcome::Conflict(stored) => Err(BaseVersion { stored, is_latest: true }),
             CommitOutcome::LinkedKeyExists(_) => Err(self.read_latest(key).await?),

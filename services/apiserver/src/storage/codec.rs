@@ -16,7 +16,7 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_telemetry::Cause;
 
 use super::raw_object::RawObject;
-use super::serialized::{self, Serialized};
+use super::serialized::{self, RawParts, Serialized};
 use crate::error::{Error, ValueError};
 use crate::types::{Stored, Strings, TypeMeta};
 
@@ -112,10 +112,9 @@ impl Codec {
     }
 
     /// Returns the value to store for an object, and the object as it will be read back, without its revision and
-    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `raw_member`
-    /// is a member that is already serialized.
-    pub(crate) fn write(&self, key: &str, object: &Value, raw_member: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
-        let serialized = Serialized::with_raw_member(object, raw_member);
+    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read.
+    pub(crate) fn write(&self, key: &str, object: &Value, raw: RawParts<'_>) -> (Bytes, Option<Stored>) {
+        let serialized = Serialized::with_raw_parts(object, raw);
         let stored = self.kind.custom.is_none().then(|| self.build_from_parts(key, object, &serialized, 0, None));
         (serialized.into_bytes(), stored)
     }
@@ -288,7 +287,7 @@ mod tests {
                          "managedFields": [{"manager": "m"}]},
             "spec": {"nodeName": "n1", "containers": [{"name": "c"}]}, "status": {"phase": "Running"},
         });
-        let (value, pending) = codec.write("/k", &object, None);
+        let (value, pending) = codec.write("/k", &object, RawParts::default());
         let read = codec.read("/k", &value, 12, None).unwrap();
         assert_eq!(format!("{:?}", at_revision(&pending.unwrap(), 12, None)), format!("{read:?}"));
         assert_eq!((read.field("spec.nodeName"), read.field("status.phase")), ("n1", "Running"));
@@ -298,7 +297,8 @@ mod tests {
     fn preserves_raw_member_text() {
         let codec = Codec::new(Registry::builtin().by_resource("apps", "v1", "controllerrevisions").unwrap());
         let object = json!({"metadata": {"name": "a"}, "data": {"a": 1}, "revision": 1});
-        let (value, pending) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
+        let raw = RawParts { member: Some(("data", r#"{"a": 1}"#)), managed_fields: None };
+        let (value, pending) = codec.write("/k", &object, raw);
         let read = codec.read("/k", &value, 12, None).unwrap();
         assert_eq!(at_revision(&pending.unwrap(), 12, None).body, read.body);
         assert!(String::from_utf8_lossy(&read.body.read()).contains(r#""data":{"a": 1}"#), "{read:?}");

@@ -15,6 +15,15 @@ const INITIAL_CAPACITY: usize = 8 << 10;
 /// Member names, and the byte ranges of their values.
 type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
 
+/// Parts of an object that are serialized already. Each replaces the value that the object has there.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RawParts<'a> {
+    /// A member's name, and its text.
+    pub(crate) member: Option<(&'a str, &'a str)>,
+    /// The text of `metadata.managedFields`.
+    pub(crate) managed_fields: Option<&'a str>,
+}
+
 /// The value that is stored for an object.
 pub(super) struct Serialized<'a> {
     value: String,
@@ -26,19 +35,21 @@ pub(super) struct Serialized<'a> {
 
 impl<'a> Serialized<'a> {
     pub(super) fn new(object: &'a Value) -> Self {
-        Self::with_raw_member(object, None)
+        Self::with_raw_parts(object, RawParts::default())
     }
 
-    /// Serializes an object, using the given text for one member.
-    pub(super) fn with_raw_member(object: &'a Value, raw_member: Option<(&str, &str)>) -> Self {
+    pub(super) fn with_raw_parts(object: &'a Value, raw: RawParts<'_>) -> Self {
         let mut value = Vec::with_capacity(INITIAL_CAPACITY);
         let mut metadata = MemberRanges::new();
         let members = object.as_object().into_iter().flatten();
-        let members = write_object(&mut value, members, |out, name, member| match (member, raw_member) {
+        let members = write_object(&mut value, members, |out, name, member| match (member, raw.member) {
             (_, Some((raw_name, text))) if raw_name == name => out.extend_from_slice(text.as_bytes()),
             (Value::Object(fields), _) if name == "metadata" => {
                 let retained = fields.iter().filter(|(field, _)| !OMITTED_METADATA.contains(&field.as_str()));
-                metadata = write_object(out, retained, |out, _, field| write_json(out, field));
+                metadata = write_object(out, retained, |out, name, field| match raw.managed_fields {
+                    Some(text) if name == "managedFields" => out.extend_from_slice(text.as_bytes()),
+                    _ => write_json(out, field),
+                });
             }
             (member, _) => write_json(out, member),
         });

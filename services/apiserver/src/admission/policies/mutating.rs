@@ -106,6 +106,10 @@ impl Plugin for MutatingAdmissionPolicy {
         self.policies.source.is_costly(resource)
     }
 
+    fn may_expose(&self, resource: &str) -> bool {
+        self.policies.source.is_costly(resource)
+    }
+
     fn handles(&self, operation: Operation) -> bool {
         operation != Operation::Delete
     }

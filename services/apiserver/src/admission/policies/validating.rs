@@ -38,6 +38,10 @@ impl Plugin for ValidatingAdmissionPolicy {
         self.policies.source.is_costly(resource)
     }
 
+    fn may_expose(&self, resource: &str) -> bool {
+        self.policies.source.is_costly(resource)
+    }
+
     fn handles(&self, _: Operation) -> bool {
         true
     }

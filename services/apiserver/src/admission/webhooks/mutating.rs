@@ -127,6 +127,10 @@ impl Plugin for MutatingAdmissionWebhook {
         self.webhooks.source.is_costly(resource)
     }
 
+    fn may_expose(&self, resource: &str) -> bool {
+        self.webhooks.source.may_match(resource)
+    }
+
     fn handles(&self, _: super::super::Operation) -> bool {
         true
     }

@@ -65,6 +65,11 @@ impl WebhookSource {
         matched.unwrap_or_else(|| !reader.list(&self.kind, None).is_empty())
     }
 
+    /// Whether a webhook may be called for the resource.
+    pub(super) fn may_match(&self, resource: &str) -> bool {
+        self.current().iter().any(|webhook| webhook.criteria.as_ref().is_ok_and(|rules| rules.may_match(resource)))
+    }
+
     /// The current webhooks, ordered by configuration name and then by position in the configuration.
     pub(super) fn current(&self) -> Arc<[Webhook]> {
         let reader = self.objects.reader();

@@ -74,6 +74,10 @@ impl Plugin for ValidatingAdmissionWebhook {
         self.webhooks.source.is_costly(resource)
     }
 
+    fn may_expose(&self, resource: &str) -> bool {
+        self.webhooks.source.may_match(resource)
+    }
+
     fn handles(&self, _: Operation) -> bool {
         true
     }

@@ -76,18 +76,18 @@ type Key = (String, String);
 #[derive(Default)]
 struct Bindings {
     all: Vec<Arc<Binding>>,
-    by_user: HashMap<String, Vec<usize>>,
-    by_group: HashMap<String, Vec<usize>>,
+    by_user: foldhash::HashMap<String, Vec<usize>>,
+    by_group: foldhash::HashMap<String, Vec<usize>>,
 }
 
 /// An index of all roles, and of all bindings by scope and subject.
 #[derive(Default)]
 pub(crate) struct Index {
-    roles: HashMap<Key, Arc<Role>>,
+    roles: foldhash::HashMap<Key, Arc<Role>>,
     /// The current rules of aggregated cluster roles. A controller writes them to the objects later.
     aggregated: HashMap<String, Vec<PolicyRule>>,
     cluster: Bindings,
-    namespaces: HashMap<String, Bindings>,
+    namespaces: foldhash::HashMap<String, Bindings>,
     bindings: HashMap<Key, Arc<Binding>>,
 }
 
