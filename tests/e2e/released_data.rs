@@ -1,5 +1,7 @@
 //! The directories and backups that releases wrote open at another path with all their data.
 
+mod named;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

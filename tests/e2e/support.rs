@@ -8,6 +8,7 @@ use kube::{
     config::{KubeConfigOptions, Kubeconfig},
 };
 use serde_json::Value;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 use trireme_testkit::{Cluster, Options, poll};
 use trireme_tests::api::Api;
 
@@ -104,6 +105,16 @@ pub(crate) async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
     let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
+}
+
+/// A connection to the first store member, with the operator's certificate.
+pub(crate) async fn store_channel(cluster: &Cluster) -> anyhow::Result<Channel> {
+    let pki = |file: &str| std::fs::read(cluster.state().join("pki").join(file)).with_context(|| file.to_owned());
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(pki("store-ca.crt")?))
+        .identity(Identity::from_pem(pki("operator.crt")?, pki("operator.key")?));
+    let url = format!("https://127.0.0.1:{}", cluster.port("store")?);
+    Ok(Channel::from_shared(url)?.tls_config(tls)?.connect().await?)
 }
 
 /// A process that is killed on drop.

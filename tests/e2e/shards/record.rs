@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::Channel;
 use trireme_proto::etcdserverpb::kv_client::KvClient;
 use trireme_proto::etcdserverpb::watch_client::WatchClient;
 use trireme_proto::etcdserverpb::watch_request::RequestUnion;
@@ -14,6 +14,8 @@ use trireme_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest
 use trireme_proto::mvccpb::event::EventType;
 use trireme_proto::store::v1::Fence;
 use trireme_testkit::Cluster;
+
+use crate::support::store_channel;
 
 /// A version of a key.
 #[derive(Debug, Clone)]
@@ -37,12 +39,7 @@ pub(super) struct Recording {
 impl Recording {
     /// Starts watching the store at the current revision.
     pub(super) async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
-        let pki = |file: &str| std::fs::read(cluster.state().join("pki").join(file)).with_context(|| file.to_owned());
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(pki("store-ca.crt")?))
-            .identity(Identity::from_pem(pki("operator.crt")?, pki("operator.key")?));
-        let url = format!("https://127.0.0.1:{}", cluster.port("store")?);
-        let channel = Channel::from_shared(url)?.tls_config(tls)?.connect().await?;
+        let channel = store_channel(cluster).await?;
         let (until, end) = tokio::sync::watch::channel(i64::MAX);
         let versions = tokio::spawn(watch_history(channel.clone(), end));
         Ok(Self { channel, versions, until })

@@ -40,7 +40,7 @@ implements!(Container: Clone + Debug + Default + Send + Sync);
 fn ControlPlane_shape(it: &ControlPlane) { fields!(it, ControlPlane { bridge_address: Ipv4Addr, member: Option<Member>, store_token: String, store_peer_urls: Vec<String>, database_flags: BTreeMap<&'static str, Vec<String>>, relay_flags: Vec<String> } ..); }
 implements!(ControlPlane: Clone + Debug + Send + Sync);
 fn ControlPlane_new(a: Ipv4Addr, b: String, c: Vec<String>) -> ControlPlane { <ControlPlane>::new(a, b, c) }
-fn Machine_shape(it: &Machine) { fields!(it, Machine { role: Role, root: PathBuf, id: String, pki: PathBuf, ca: String, binary: PathBuf, installed: BTreeMap<String, PathBuf>, cni_plugins: PathBuf, can_lower_oom_score: bool, ports: BTreeMap<String, u16>, nodes: BTreeMap<u8, Node>, selected: BTreeSet<&'static str>, retained: BTreeSet<&'static str> } ..); }
+fn Machine_shape(it: &Machine) { fields!(it, Machine { role: Role, root: PathBuf, id: String, pki: PathBuf, ca: String, binary: PathBuf, installed: BTreeMap<String, PathBuf>, cni_plugins: PathBuf, can_lower_oom_score: bool, is_rootless: bool, ports: BTreeMap<String, u16>, nodes: BTreeMap<u8, Node>, selected: BTreeSet<&'static str>, retained: BTreeSet<&'static str> } ..); }
 implements!(Machine: Clone + Debug + Send + Sync);
 fn Machine_new(a: Role, b: PathBuf) -> Machine { <Machine>::new(a, b) }
 fn Machine_runs(a: &Machine, b: &str) -> bool { <Machine>::runs(a, b) }
@@ -104,6 +104,7 @@ fn cleanup_commands(a: &Path, b: [&Path; 2], c: &str) -> [(&'static str, Vec<Str
 fn Containerd_shape(it: &Containerd) { fields!(it, Containerd { registry_hosts: Option<PathBuf> } ..); }
 implements!(Containerd: Args + Clone + Debug + Default + Eq + FromArgMatches + PartialEq + Send + Serialize + Sync + for<'de> Deserialize<'de>);
 fn Containerd_registry_directories(a: &Containerd) -> Vec<PathBuf> { <Containerd>::registry_directories(a) }
+fn Containerd_uses_systemd(a: &Containerd) -> bool { <Containerd>::uses_systemd(a) }
 fn Containerd_to_arguments(a: &Containerd) -> anyhow::Result<Vec<String>> { <Containerd>::to_arguments(a) }
 fn Containerd_registry_path(a: &Containerd) -> anyhow::Result<PathBuf> { <Containerd>::registry_path(a) }
 const _: u16 = trireme_cluster::failover::AGENT_PORT;

@@ -85,12 +85,13 @@ fn yaml_document(a: &str) -> anyhow::Result<Value> { trireme_inspect::manifests:
 async fn read_(a: &Api) -> Vec<String> { trireme_inspect::notices::read(a).await }
 fn one_line(a: &str) -> String { trireme_inspect::text::one_line(a) }
 fn sanitize(a: &str) -> String { trireme_inspect::text::sanitize(a) }
-fn Breakdown_shape(it: &Breakdown) { fields!(it, Breakdown { path: Vec<Span>, total: u64, ongoing: bool, components: Vec<ComponentTime>, waits: Vec<WaitTime> } ..); }
+fn Breakdown_shape(it: &Breakdown) { fields!(it, Breakdown { path: Vec<Span>, total: u64, ongoing: bool, components: Vec<ComponentTime>, waits: Vec<WaitTime>, notes: Vec<String> } ..); }
 implements!(Breakdown: Clone + Debug + Default + Send + Serialize + Sync);
 implements!(ComponentTime: Clone + Debug + Eq + PartialEq + Send + Serialize + Sync);
 const _: &str = trireme_inspect::trace::DEFAULT_JAEGER_URL;
 implements!(Jaeger: Send + Sync);
 async fn Jaeger_connect(a: Option<&str>) -> anyhow::Result<Option<Jaeger>> { <Jaeger>::connect(a).await }
+fn Jaeger_page(a: &Jaeger, b: &str) -> String { <Jaeger>::page(a, b) }
 async fn Jaeger_trace(a: &Jaeger, b: &str) -> anyhow::Result<Vec<Span>> { <Jaeger>::trace(a, b).await }
 async fn Jaeger_latest_trace_id(a: &Jaeger, b: &Resource, c: &str, d: &str) -> anyhow::Result<String> { <Jaeger>::latest_trace_id(a, b, c, d).await }
 fn Unblocker_shape(it: &Unblocker) { fields!(it, Unblocker { trace: String, change: String } ..); }

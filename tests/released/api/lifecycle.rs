@@ -6,7 +6,7 @@ const _: () = { use trireme_lifecycle::backup::create::{Cluster, Request, Saved,
 const _: () = { use trireme_lifecycle::backup::directory::{Retention, name}; };
 const _: () = { use trireme_lifecycle::backup::restore::{Backup, Seed, check_state_dir, ensure_empty}; };
 const _: () = { use trireme_lifecycle::backup::schedule::{Completed, Scheduler, Summary}; };
-const _: () = { use trireme_lifecycle::converge::{Backend, PROXY_HEALTH_PORT, Selection, Startup, Superseded, Target, apply_stored, check_directory, credentials, had_data, network_of, previous_options, renew_store_token, restored_cluster, store_data_dir}; };
+const _: () = { use trireme_lifecycle::converge::{Backend, PROXY_HEALTH_PORT, Selection, Startup, Superseded, Target, apply_stored, check_directory, check_rootless, credentials, had_data, network_of, previous_options, renew_store_token, reserve_host_ports, restored_cluster, store_data_dir}; };
 const _: () = { use trireme_lifecycle::converge::credentials::{admin_kubeconfig, configure_audit}; };
 const _: () = { use trireme_lifecycle::converge::previous_options::{check, compare}; };
 const _: () = { use trireme_lifecycle::images::{load}; };
@@ -29,7 +29,7 @@ const _: () = { use trireme_lifecycle::rotation::control_plane::{accept}; };
 const _: () = { use trireme_lifecycle::rotation::node::{accept}; };
 const _: () = { use trireme_lifecycle::rotation::record::{path}; };
 const _: () = { use trireme_lifecycle::specification::{Kept, Lag, Round, absolute, configure, follow, keep_changes, progress, read_file, revert_interrupted, stored, watch}; };
-const _: () = { use trireme_lifecycle::supervision::{become_agent, submit_node}; };
+const _: () = { use trireme_lifecycle::supervision::{become_agent, spawn_agent, submit_node}; };
 const _: () = { use trireme_lifecycle::worker::{Flags, address, parse_flags, plan_start, replacements, validate}; };
 const _: () = { use trireme_lifecycle::worker::address::{authority, node_ip, parse_server, resolve}; };
 
@@ -79,6 +79,7 @@ use trireme_machine::state::lock::{Lock};
 use trireme_pki::{Kubeconfig, Pki};
 
 fn Output_line<This: Output>(a: &This, b: &str) { <This as Output>::line(a, b) }
+fn Output_warning<This: Output>(a: &This, b: &str) { <This as Output>::warning(a, b) }
 fn Output_result<This: Output>(a: &This, b: &str) -> anyhow::Result<()> { <This as Output>::result(a, b) }
 fn Output_show<This: Output>(a: &This, b: &str) -> bool { <This as Output>::show(a, b) }
 const _: Option<&dyn Output> = None;
@@ -89,6 +90,7 @@ impl<This> Output for OutputImpl<This> where Self: Send + Sync {
 implements!(Progress: Clone + Send + Sync);
 fn Progress_new(a: Arc<dyn Output>) -> Progress { <Progress>::new(a) }
 fn Progress_silent() -> Progress { <Progress>::silent() }
+fn Progress_warn(a: &Progress, b: impl Display) { <Progress>::warn(a, b) }
 fn Progress_line(a: &Progress, b: &str) { <Progress>::line(a, b) }
 fn Progress_notice(a: &Progress, b: &str) -> anyhow::Result<()> { <Progress>::notice(a, b) }
 async fn Progress_step_async<T>(a: &Progress, b: &str, c: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> { <Progress>::step_async::<T>(a, b, c).await }
@@ -101,6 +103,7 @@ async fn AdminClient_create(a: &AdminClient, b: &str, c: &Value) -> anyhow::Resu
 async fn AdminClient_delete(a: &AdminClient, b: &str) -> anyhow::Result<()> { <AdminClient>::delete(a, b).await }
 async fn AdminClient_merge(a: &AdminClient, b: &str, c: &Value) -> anyhow::Result<()> { <AdminClient>::merge(a, b, c).await }
 async fn AdminClient_apply(a: &AdminClient, b: &str, c: &Value) -> anyhow::Result<Value> { <AdminClient>::apply(a, b, c).await }
+async fn AdminClient_follow(a: &AdminClient, b: &str, c: impl Fn()) -> anyhow::Result<()> { <AdminClient>::follow(a, b, c).await }
 fn check_condition(a: &Value, b: &str) -> anyhow::Result<()> { trireme_lifecycle::admin::check_condition(a, b) }
 implements!(Included: Args + Clone + Copy + Debug + Default + Eq + FromArgMatches + PartialEq + Send + Serialize + Sync + for<'de> Deserialize<'de>);
 fn Included_is_empty(a: &Included) -> bool { <Included>::is_empty(a) }
@@ -157,6 +160,7 @@ fn Selection_shape(it: &Selection) { fields!(it, Selection { is_complete: bool }
 implements!(Selection: Send + Sync);
 fn Selection_new(a: &[String], b: &Spec) -> Selection { <Selection>::new(a, b) }
 fn Selection_has(a: &Selection, b: &str) -> bool { <Selection>::has(a, b) }
+fn Selection_is_any_on_node(a: &Selection) -> bool { <Selection>::is_any_on_node(a) }
 fn Startup_shape(it: &Startup) { fields!(it, Startup { state: StateDir, spec: Spec, selection: Selection, cluster: LocalCluster, progress: Progress } ..); }
 implements!(Startup: Send);
 fn Startup_plan<'s>(a: &'s Startup) -> &'s Plan { <Startup>::plan(a) }
@@ -174,6 +178,7 @@ fn Target_complete(a: &StateDir, b: Spec) -> anyhow::Result<Target> { <Target>::
 fn Target_prepare(a: Target, b: &StateDir, c: &Progress, d: impl FnOnce(&LocalCluster) -> anyhow::Result<()>) -> anyhow::Result<Startup> { <Target>::prepare(a, b, c, d) }
 fn apply_stored(a: &StateDir, b: &Progress) -> anyhow::Result<()> { trireme_lifecycle::converge::apply_stored(a, b) }
 fn check_directory(a: &StateDir) -> anyhow::Result<()> { trireme_lifecycle::converge::check_directory(a) }
+fn check_rootless(a: &Spec) -> anyhow::Result<()> { trireme_lifecycle::converge::check_rootless(a) }
 fn admin_kubeconfig(a: &Pki, b: &str) -> anyhow::Result<Kubeconfig> { trireme_lifecycle::converge::credentials::admin_kubeconfig(a, b) }
 fn configure_audit(a: &Pki, b: &Path, c: &str, d: u16) -> anyhow::Result<()> { trireme_lifecycle::converge::credentials::configure_audit(a, b, c, d) }
 fn had_data(a: &StateDir) -> anyhow::Result<bool> { trireme_lifecycle::converge::had_data(a) }
@@ -181,6 +186,7 @@ fn network_of(a: impl Iterator<Item = Ipv4Addr>) -> Option<[u8; 3]> { trireme_li
 fn check(a: &StateDir, b: &Spec) -> anyhow::Result<Option<String>> { trireme_lifecycle::converge::previous_options::check(a, b) }
 fn compare(a: &Spec, b: &Spec) -> Option<String> { trireme_lifecycle::converge::previous_options::compare(a, b) }
 fn renew_store_token(a: &StateDir, b: &LocalCluster) -> anyhow::Result<()> { trireme_lifecycle::converge::renew_store_token(a, b) }
+fn reserve_host_ports(a: &StateDir, b: &Spec, c: bool) -> anyhow::Result<()> { trireme_lifecycle::converge::reserve_host_ports(a, b, c) }
 fn restored_cluster(a: &StateDir, b: &Spec, c: u8, d: Option<[u8; 3]>, e: BTreeMap<u8, PooledNode>) -> anyhow::Result<LocalCluster> { trireme_lifecycle::converge::restored_cluster(a, b, c, d, e) }
 fn store_data_dir(a: &StateDir, b: &Spec, c: &str) -> PathBuf { trireme_lifecycle::converge::store_data_dir(a, b, c) }
 fn load(a: &StateDir, b: &mut dyn Read) -> anyhow::Result<(BTreeSet<String>, Vec<String>)> { trireme_lifecycle::images::load(a, b) }
@@ -257,6 +263,7 @@ fn revert_interrupted(a: &StateDir, b: &Progress) -> anyhow::Result<()> { trirem
 fn stored(a: &StateDir) -> anyhow::Result<Spec> { trireme_lifecycle::specification::stored(a) }
 async fn watch(a: &StateDir, b: impl Fn()) -> anyhow::Result<()> { trireme_lifecycle::specification::watch(a, b).await }
 fn become_agent() { trireme_lifecycle::supervision::become_agent() }
+fn spawn_agent(a: &StateDir) -> anyhow::Result<()> { trireme_lifecycle::supervision::spawn_agent(a) }
 fn submit_node<F>(a: &Processes, b: Plan, c: F) -> anyhow::Result<impl FnOnce() -> anyhow::Result<()> + Send + use<F>> where F: FnOnce() -> anyhow::Result<()> + Send { trireme_lifecycle::supervision::submit_node::<F>(a, b, c) }
 fn Flags_shape(it: &Flags) { fields!(it, Flags { components: Replacements } ..); }
 implements!(Flags: Args + CommandFactory + FromArgMatches + Parser + Send + Sync);

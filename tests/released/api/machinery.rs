@@ -2,7 +2,7 @@
 const _: () = { use trireme_machinery::{Error, cidr, codec, conditions, cron, diff, duration, error, field, fields, go, gvk, int_or_string, labels, meta, names, ownership, patch, path, pem, placement, quantity, resources, schema, shard, status, time, tree}; };
 const _: () = { use trireme_machinery::cidr::{Cidr, network, parse}; };
 const _: () = { use trireme_machinery::codec::{Format, KEPT_DEPTH, MAX_DEPTH, MAX_RETAINED_DEPTH, Parsed, Trimmed, cannot_be_handled, deep, footprint, json, parse, protobuf, strict_error, unrecognized, version_kind, yaml}; };
-const _: () = { use trireme_machinery::codec::deep::{can_be_kept, deserializer, from_slice, is_within_depth_limit}; };
+const _: () = { use trireme_machinery::codec::deep::{can_be_kept, deserializer, from_slice, is_within_depth_limit, text_deserializer}; };
 const _: () = { use trireme_machinery::codec::footprint::{Footprint, json, protobuf, yaml}; };
 const _: () = { use trireme_machinery::codec::json::{kind_of, parse}; };
 const _: () = { use trireme_machinery::codec::protobuf::{MAGIC, Unknown, Writer, body, decode, decode_envelope, open}; };
@@ -45,7 +45,7 @@ use jiff::{Timestamp};
 use jiff::tz::{TimeZone};
 use serde::{Deserialize, Serialize};
 use serde_json::{Deserializer, Map, Value};
-use serde_json::de::{SliceRead};
+use serde_json::de::{SliceRead, StrRead};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::{AsRef};
 use std::fmt::{Debug, Display};
@@ -105,6 +105,7 @@ fn can_be_kept(a: &[u8]) -> bool { trireme_machinery::codec::deep::can_be_kept(a
 fn deserializer(a: &[u8]) -> Deserializer<SliceRead<'_>> { trireme_machinery::codec::deep::deserializer(a) }
 fn from_slice<'de, T: Deserialize<'de>>(a: &'de [u8]) -> serde_json::Result<T> { trireme_machinery::codec::deep::from_slice::<T>(a) }
 fn is_within_depth_limit(a: &[u8]) -> bool { trireme_machinery::codec::deep::is_within_depth_limit(a) }
+fn text_deserializer(a: &[u8]) -> serde_json::Result<Deserializer<StrRead<'_>>> { trireme_machinery::codec::deep::text_deserializer(a) }
 fn Footprint_shape(it: &Footprint) { fields!(it, Footprint { bytes: usize, values: usize, strings: usize, items: usize, root_len: usize } ..); }
 implements!(Footprint: Clone + Copy + Debug + Default + Eq + PartialEq + Send + Sync);
 const _: Footprint = <Footprint>::LIMIT;

@@ -15,6 +15,7 @@ mod controllers;
 mod database;
 mod diagnosis;
 mod dns;
+mod flags;
 mod history;
 mod https;
 mod inspect;

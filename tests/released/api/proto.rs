@@ -79,7 +79,7 @@ const _: () = { use trireme_proto::store::{v1}; };
 const _: () = { use trireme_proto::store::v1::{BusMessage, Cause, Fence, QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE, ReadIndexRequest, ReadIndexResponse, store_client, store_server}; };
 const _: () = { use trireme_proto::store::v1::store_client::{StoreClient}; };
 const _: () = { use trireme_proto::store::v1::store_server::{SERVICE_NAME, Store, StoreServer}; };
-const _: () = { use trireme_proto::trireme::{agent, forward, multiplex, raft, spans, store}; };
+const _: () = { use trireme_proto::trireme::{agent, forward, multiplex, raft, spans, store, writes}; };
 const _: () = { use trireme_proto::trireme::agent::{v1}; };
 const _: () = { use trireme_proto::trireme::agent::v1::{ArchivePart, ConfigureRequest, CreateNodeRequest, DeleteNodeRequest, Empty, Generation, InstallCaRequest, InstallKeysRequest, ListNodesResponse, LoadImageResponse, MachineState, OpenControlPlaneRequest, Progress, RemoveMachineRequest, RotateKeysRequest, agent_client, agent_server, machine_client, machine_server}; };
 const _: () = { use trireme_proto::trireme::agent::v1::agent_client::{AgentClient}; };
@@ -113,6 +113,10 @@ const _: () = { use trireme_proto::trireme::store::{v1}; };
 const _: () = { use trireme_proto::trireme::store::v1::{BusMessage, Cause, Fence, QUOTA_EXEMPT, QUOTA_METADATA, QUOTA_RESERVE, ReadIndexRequest, ReadIndexResponse, store_client, store_server}; };
 const _: () = { use trireme_proto::trireme::store::v1::store_client::{StoreClient}; };
 const _: () = { use trireme_proto::trireme::store::v1::store_server::{SERVICE_NAME, Store, StoreServer}; };
+const _: () = { use trireme_proto::trireme::writes::{v1}; };
+const _: () = { use trireme_proto::trireme::writes::v1::{MAX_WRITES_IN_FLIGHT, MAX_WRITE_BYTES, Outcome, Write, writes_client, writes_server}; };
+const _: () = { use trireme_proto::trireme::writes::v1::writes_client::{WritesClient}; };
+const _: () = { use trireme_proto::trireme::writes::v1::writes_server::{SERVICE_NAME, Writes, WritesServer}; };
 
 use bytes::{Bytes};
 use futures::stream::{Stream};
@@ -196,6 +200,9 @@ use trireme_proto::trireme::multiplex::v1::multiplex_server::{Multiplex, Multipl
 use trireme_proto::trireme::spans::v1::{TakeRequest, TakeResponse};
 use trireme_proto::trireme::spans::v1::spans_client::{SpansClient};
 use trireme_proto::trireme::spans::v1::spans_server::{Spans, SpansServer};
+use trireme_proto::trireme::writes::v1::{Write};
+use trireme_proto::trireme::writes::v1::writes_client::{WritesClient};
+use trireme_proto::trireme::writes::v1::writes_server::{Writes, WritesServer};
 
 const _: &[u8] = trireme_proto::FILE_DESCRIPTOR_SET;
 fn CapacityRange_shape(it: &CapacityRange) { fields!(it, CapacityRange { required_bytes: i64 }); }
@@ -817,10 +824,21 @@ struct MultiplexImpl<This, TheCallsStream>(This, TheCallsStream);
 }
 const _: &str = trireme_proto::trireme::multiplex::v1::multiplex_server::SERVICE_NAME;
 fn Response_shape_(it: &trireme_proto::trireme::multiplex::v1::outcome::Response) { match it { trireme_proto::trireme::multiplex::v1::outcome::Response::Txn { .. } => fields!(it, trireme_proto::trireme::multiplex::v1::outcome::Response::Txn { 0: TxnResponse }), trireme_proto::trireme::multiplex::v1::outcome::Response::ReadIndex { .. } => fields!(it, trireme_proto::trireme::multiplex::v1::outcome::Response::ReadIndex { 0: trireme_proto::store::v1::ReadIndexResponse }), _ => {} } }
+fn TakeRequest_shape(it: &TakeRequest) { fields!(it, TakeRequest { release_write: u64 } ..); }
 fn TakeResponse_shape(it: &TakeResponse) { fields!(it, TakeResponse { batch: Bytes } ..); }
 const _: &str = trireme_proto::trireme::spans::v1::spans_server::SERVICE_NAME;
 const _: Option<&dyn Spans> = None;
 struct SpansImpl<This>(This);
 #[async_trait::async_trait] impl<This> Spans for SpansImpl<This> where Self: Send + Sync + 'static {
     async fn take(self: &Self, _: Request<TakeRequest>) -> Result<Response<TakeResponse>, Status> { loop {} }
+}
+const _: usize = trireme_proto::trireme::writes::v1::MAX_WRITES_IN_FLIGHT;
+const _: usize = trireme_proto::trireme::writes::v1::MAX_WRITE_BYTES;
+fn Outcome_shape___(it: &trireme_proto::trireme::writes::v1::Outcome) { fields!(it, trireme_proto::trireme::writes::v1::Outcome { id: u64, answer: Option<trireme_proto::resources::v1::Answer>, status: Bytes } ..); }
+fn Write_shape(it: &Write) { fields!(it, Write { id: u64, traceparent: String, request: Option<trireme_proto::resources::v1::Request> } ..); }
+const _: &str = trireme_proto::trireme::writes::v1::writes_server::SERVICE_NAME;
+struct WritesImpl<This, TheSubmitStream>(This, TheSubmitStream);
+#[async_trait::async_trait] impl<This, TheSubmitStream> Writes for WritesImpl<This, TheSubmitStream> where TheSubmitStream: Stream<Item = Result<trireme_proto::trireme::writes::v1::Outcome, Status>> + Send + 'static, Self: Send + Sync + 'static {
+    type SubmitStream = TheSubmitStream;
+    async fn submit(self: &Self, _: Request<Streaming<Write>>) -> Result<Response<Self::SubmitStream>, Status> { loop {} }
 }
