@@ -20,7 +20,7 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 
 pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
     // Use a separate server: the exchanges add custom resources, which would appear in the documents.
-    let cluster = start_api_server()?;
+    let cluster = start_api_server(&[])?;
     let file = cluster.directory().join("documents.jsonl");
     let cases = cases(&upstream.join("documents"))?;
     let mut out = fs::File::create(&file).with_context(|| file.display().to_string())?;

@@ -1,6 +1,7 @@
 //! Replays recordings of Kubernetes and etcd against Trireme, and checks the pass lists in `tests/golden`.
 
 mod documents;
+mod fast_path;
 mod protobuf;
 mod replay;
 mod situations;
@@ -75,10 +76,14 @@ impl Options {
         Ok(())
     }
 
+    /// Whether every case of a kind is selected.
+    fn is_complete(&self) -> bool {
+        self.filter.is_none() && self.groups.is_empty()
+    }
+
     /// Checks results against the pass list with this name.
     fn check(&self, name: &str, results: &Results) -> anyhow::Result<()> {
-        let complete = self.filter.is_none() && self.groups.is_empty();
-        let coverage = if complete { Coverage::Complete } else { Coverage::Partial };
+        let coverage = if self.is_complete() { Coverage::Complete } else { Coverage::Partial };
         pass_list::check(&pass_list_file(name), results, coverage, self.update)
     }
 }
@@ -154,13 +159,18 @@ fn concurrently<T: Sync>(items: &[T], work: impl Fn(&T) -> anyhow::Result<()> + 
 fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::command_for_groups("exchanges", options)?;
     command.arg(format!("--jobs={EXCHANGE_JOBS}"));
-    let cluster = start_api_server()?;
-    options.check("exchanges", &replay::run_cases(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
+    let report = fast_path::Report::new()?;
+    let cluster = start_api_server(&[report.flag()])?;
+    let results = replay::run_cases(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?;
+
+    // Few exchanges repeat a Pod. The API server's own tests send each of their Pods several times.
+    let fast_path = report.check("exchanges", fast_path::Replicas::Optional);
+    crate::run::combine_errors([fast_path, options.check("exchanges", &results)])
 }
 
 /// Starts an API server and its store. The exchanges and documents were recorded without controllers.
-fn start_api_server() -> anyhow::Result<Cluster> {
-    Cluster::up(["--only=store,apiserver", "--store-members=1"])
+fn start_api_server(flags: &[String]) -> anyhow::Result<Cluster> {
+    Cluster::up(["--only=store,apiserver", "--store-members=1"].into_iter().chain(flags.iter().map(String::as_str)))
 }
 
 /// The loopback address of the `n`th replica of a component (from 1). `suffix` selects one of its ports.

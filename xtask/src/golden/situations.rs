@@ -1,7 +1,8 @@
 //! Replays situations (recorded controller and scheduler scenarios) against a control plane without nodes.
 
+use super::fast_path::{Replicas, Report};
 use super::{Options, address, pass_list_file, replay};
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, run::combine_errors};
 
 const DEFAULT_JOBS: u8 = 8;
 const DEFAULT_WORKERS: u8 = 4;
@@ -23,10 +24,14 @@ const CONTROLLER_FLAGS: [&str; 9] = [
 /// No situation tests a failover, and a busy machine must not cause one.
 const LEASE_FLAGS: [&str; 2] = ["--set=controllers.claim-duration=30s", "--set=scheduler.claim-duration=30s"];
 
+/// A situation in which one ReplicaSet creates enough Pods for the whole fast path to apply.
+const MANY_REPLICAS: &str = "deployment-proportional-scale";
+
 pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
     let mut command = replay::command_for_groups("situations", options)?;
     let arguments = ["--only=store,apiserver,controllers,scheduler", "--nodes=0"].into_iter().chain(LEASE_FLAGS);
-    let arguments: Vec<_> = arguments.map(str::to_owned).collect();
+    let report = Report::new()?;
+    let arguments: Vec<_> = arguments.map(str::to_owned).chain([report.flag()]).collect();
     let flags = CONTROLLER_FLAGS.map(|flag| format!("--set=controllers.{flag}"));
     let workers = options.workers.unwrap_or(DEFAULT_WORKERS);
     let cluster = Cluster::up(arguments.iter().chain(&flags).chain([&format!("--controllers={workers}")]))?;
@@ -38,5 +43,9 @@ pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
     }
     command.arg("--kubeconfig").arg(cluster.kubeconfig());
     command.arg(format!("--jobs={}", options.jobs.unwrap_or(DEFAULT_JOBS)));
-    options.check("situations", &replay::run_cases(&mut command)?)
+    let results = replay::run_cases(&mut command)?;
+
+    let has_replicas = options.is_complete() || results.contains_key(MANY_REPLICAS);
+    let replicas = if has_replicas { Replicas::Required } else { Replicas::Optional };
+    combine_errors([report.check("situations", replicas), options.check("situations", &results)])
 }

@@ -53,9 +53,11 @@ pub(crate) trait Plugin: Send + Sync {
         false
     }
 
-    /// Whether the plugin may show a webhook or a policy an object of a resource with this plural name.
+    /// Whether the plugin may show a webhook or a policy an object of a resource with this plural name. If no
+    /// plugin may, a template's Pods are admitted without their managed fields. It is not called for the
+    /// [`SELF_CONTAINED_PLUGINS`].
     fn may_expose(&self, _resource: &str) -> bool {
-        false
+        true
     }
 
     /// Mutates the object before it is validated.
@@ -75,6 +77,8 @@ pub(crate) trait Plugin: Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Chain {
     plugins: Arc<[Arc<dyn Plugin>]>,
+    /// The plugins that are not among the [`SELF_CONTAINED_PLUGINS`].
+    exposing: Arc<[Arc<dyn Plugin>]>,
 }
 
 impl Chain {
@@ -218,7 +222,12 @@ impl Chain {
         if !config.allow_privileged {
             plugins.insert(0, Arc::new(privileged::NoPrivileged));
         }
-        Ok(Self { plugins: plugins.into() })
+        Ok(Self::from_plugins(plugins))
+    }
+
+    fn from_plugins(plugins: Vec<Arc<dyn Plugin>>) -> Self {
+        let exposing = plugins.iter().filter(|plugin| !SELF_CONTAINED_PLUGINS.contains(&plugin.name()));
+        Self { exposing: exposing.cloned().collect(), plugins: plugins.into() }
     }
 
     /// Whether admission may take long for a write of a resource with this plural name.
@@ -228,7 +237,7 @@ impl Chain {
 
     /// Whether a webhook or a policy may see an object of a resource with this plural name.
     pub(crate) fn may_expose(&self, resource: &str) -> bool {
-        self.plugins.iter().any(|plugin| plugin.may_expose(resource))
+        self.exposing.iter().any(|plugin| plugin.may_expose(resource))
     }
 
     /// Runs every plugin's mutating phase, and runs it again if a webhook or policy changed the object.
@@ -279,6 +288,50 @@ const DEFAULT_OFF_PLUGINS: [&str; 13] = [
     "OwnerReferencesPermissionEnforcement",
     "PodNodeSelector",
     "PodTolerationRestriction",
+];
+
+/// Plugins that neither read a Pod's managed fields nor pass the Pod on. ImagePolicyWebhook sends only its images and
+/// some annotations.
+const SELF_CONTAINED_PLUGINS: [&str; 39] = [
+    "AlwaysAdmit",
+    "AlwaysDeny",
+    "AlwaysPullImages",
+    "CertificateApproval",
+    "CertificateSigning",
+    "CertificateSubjectRestriction",
+    "ClusterTrustBundleAttest",
+    "DefaultIngressClass",
+    "DefaultStorageClass",
+    "DefaultTolerationSeconds",
+    "DenyServiceExternalIPs",
+    "EventRateLimit",
+    "ExtendedResourceToleration",
+    "ImagePolicyWebhook",
+    "LimitPodHardAntiAffinityTopology",
+    "LimitRanger",
+    "LocalPathRestriction",
+    "NamespaceAutoProvision",
+    "NamespaceExists",
+    "NamespaceLifecycle",
+    "NodeDeclaredFeatureValidator",
+    "NodeRestriction",
+    "OwnerReferencesPermissionEnforcement",
+    "PersistentVolumeClaimResize",
+    "PodGroupProtection",
+    "PodNodeSelector",
+    "PodResizeValidator",
+    "PodSecurity",
+    "PodTolerationRestriction",
+    "PodTopologyLabels",
+    "Priority",
+    "RemovedNodeRestriction",
+    "ResourceQuota",
+    "RuntimeClass",
+    "ServiceAccount",
+    "ServingCertificateRestriction",
+    "StorageObjectInUseProtection",
+    "SyncedLease",
+    "TaintNodesByCondition",
 ];
 
 fn is_enabled(name: &str, config: &Config) -> bool {
@@ -345,6 +398,10 @@ mod tests {
 
     /// The plugins enabled by these flags, or the startup error.
     fn chain(flags: &[&str]) -> Result<Vec<&'static str>, String> {
+        Ok(build_chain(flags)?.plugins.iter().map(|plugin| plugin.name()).collect())
+    }
+
+    fn build_chain(flags: &[&str]) -> Result<Chain, String> {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
         let store = FakeStore::cached(Vec::new());
         let objects: Arc<dyn Objects> = store.clone();
@@ -354,15 +411,28 @@ mod tests {
         let converter = Converter::new(clients.clone());
         let authorizer = testing::authorizer(&store);
         let chain = Chain::new(&objects, &authorizer, registry, kinds, &config, &clients, &converter);
-        let chain = chain.map_err(|error| error.to_string())?;
-        Ok(chain.plugins.iter().map(|plugin| plugin.name()).collect())
+        chain.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_new_plugin_is_assumed_to_expose_objects() {
+        struct NewPlugin;
+
+        impl Plugin for NewPlugin {
+            fn name(&self) -> &'static str {
+                "NewPlugin"
+            }
+        }
+
+        assert!(Chain::from_plugins(vec![Arc::new(NewPlugin)]).may_expose("pods"));
+        assert!(!build_chain(&["--allow-privileged=false"]).unwrap().may_expose("pods"));
     }
 
     /// As upstream, whose storage rejects requests that are past their deadline.
     #[tokio::test]
     async fn admission_stops_at_the_deadline() {
         let plugin: Arc<dyn Plugin> = Arc::new(always::AlwaysAdmit);
-        let chain = Chain { plugins: [plugin].into() };
+        let chain = Chain::from_plugins(vec![plugin]);
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "namespace": "b"}});
         let mut write = testing::Write::create_as_admin(map);
         assert_eq!(chain.validate(&write.attributes()).await, Ok(()));

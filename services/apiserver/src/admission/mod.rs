@@ -61,7 +61,7 @@ pub(crate) mod webhooks;
 pub(crate) use attributes::{Attributes, Operation};
 pub(crate) use chain::{Chain, Plugin};
 pub(crate) use reinvocation::Reinvocation;
-pub(crate) use versioned::Versions;
+pub(crate) use versioned::{Versions, object_withheld};
 
 #[cfg(test)]
 pub(crate) mod testing;

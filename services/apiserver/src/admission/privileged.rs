@@ -21,6 +21,10 @@ impl Plugin for NoPrivileged {
         ""
     }
 
+    fn may_expose(&self, _resource: &str) -> bool {
+        false
+    }
+
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let is_pod_write = matches!(attributes.subresource, "" | "ephemeralcontainers");
         if !is_pod_write || !matches!(attributes.operation, Operation::Create | Operation::Update) {

@@ -10,7 +10,7 @@ use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::status::Status;
 
 use super::Attributes;
-use super::matching::Matched;
+use super::matching::{Criteria, Matched};
 use crate::conversion::Converter;
 
 /// The objects passed to a webhook or policy.
@@ -35,6 +35,8 @@ pub(super) enum VersionedObject<'a> {
 pub(crate) struct Versions {
     new: ConversionCache,
     old: ConversionCache,
+    /// Whether no webhook or policy may see the new object, in any version.
+    is_withheld: bool,
 }
 
 /// One object in the versions requested so far.
@@ -54,7 +56,7 @@ impl<'a> VersionedObjects<'a> {
         if matched.gvk == attributes.gvk() {
             return Ok(Self { object: object.map(VersionedObject::Original), old: old.map(VersionedObject::Original) });
         }
-        let Versions { new: new_cache, old: old_cache } = &attributes.versions;
+        let Versions { new: new_cache, old: old_cache, .. } = &attributes.versions;
         let mut converted = [None, None];
         for (converted, (cache, object)) in converted.iter_mut().zip([(new_cache, object), (old_cache, old)]) {
             if let Some(object) = object {
@@ -93,10 +95,33 @@ impl VersionedObject<'_> {
 // === impl Versions ===
 
 impl Versions {
+    /// If `is_withheld`, admission stops with [`object_withheld`] before a webhook or a policy sees the new object.
+    pub(crate) fn new(is_withheld: bool) -> Self {
+        Self { is_withheld, ..Self::default() }
+    }
+
+    /// Fails if the new object is withheld, and a webhook or a policy with one of these criteria may match it.
+    pub(super) fn check_exposure<'a>(
+        &self,
+        kind: &Kind,
+        criteria: impl Iterator<Item = &'a Result<Criteria, String>>,
+    ) -> Result<(), Status> {
+        // Invalid criteria match nothing.
+        if self.is_withheld && criteria.flatten().any(|criteria| criteria.may_match(&kind.plural)) {
+            return Err(object_withheld());
+        }
+        Ok(())
+    }
+
     /// Drops the conversions of the new object, which may have changed.
     pub(super) fn invalidate(&self) {
         self.new.0.lock().clear();
     }
+}
+
+/// The error that tells the caller to repeat admission without withholding the object. No client receives it.
+pub(crate) fn object_withheld() -> Status {
+    Status::internal("a webhook or a policy needs an object that is withheld")
 }
 
 // === impl ConversionCache ===

@@ -22,4 +22,8 @@ pub(crate) struct TestingArgs {
     /// Run as a fork, which loads the objects that `trireme fork` has put in this directory and calls no other server.
     #[arg(long, value_name = "DIR")]
     pub(crate) fork_dir: Option<PathBuf>,
+    /// Compare each Pod that takes the fast path for replicas with the result of the ordinary path. Append the outcome
+    /// to this file, and fail the request if they differ. For Trireme's own tests.
+    #[arg(long, value_name = "FILE", hide = true)]
+    pub(crate) fast_path_report: Option<PathBuf>,
 }

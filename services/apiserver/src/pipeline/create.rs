@@ -7,17 +7,19 @@ use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names};
 
 use super::engine::{Engine, Target};
+use super::fast_path_check::Comparison;
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
-use super::rendered::Rendered;
+use super::rendered::{Parts, Rendered};
 use super::templates::Template;
 use super::update::Decode;
 use super::versions::dry_run_result;
 use super::write_op::{Validated, WriteOp};
 use super::{ObjectBody, definition_guard};
-use crate::admission::Operation;
+use crate::admission::{self, Operation};
 use crate::auth::Attributes;
 use crate::input::options::WriteOptions;
+use crate::storage::RawParts;
 use crate::types::{Context, LinkedWrites};
 
 /// The maximum number of attempts when a generated name or a linked write's allocation conflicts.
@@ -29,6 +31,20 @@ pub(super) struct NewObject<'a> {
     /// Returns the object again for a retry.
     pub(super) decode: Decode<'a>,
     pub(super) template: Option<&'a Template>,
+}
+
+/// The results of validating and normalizing a new object.
+pub(super) struct Completed {
+    pub(super) validated: Validated,
+    /// The text that the object takes from its template.
+    parts: Option<Parts>,
+}
+
+impl Completed {
+    /// The parts of the object that are serialized already.
+    pub(super) fn raw_parts(&self) -> RawParts<'_> {
+        self.parts.as_ref().map(Parts::as_raw).unwrap_or_default()
+    }
 }
 
 impl Engine {
@@ -56,7 +72,11 @@ impl Engine {
         admit: RunAdmission,
     ) -> Result<ObjectBody, Status> {
         self.check_crd_active(target, meta::name(&object))?;
-        let write = WriteOp {
+
+        // A dry run returns the parsed object, and webhooks and policies may read or change any part of it.
+        let withholds_object =
+            template.is_some() && !options.dry_run && !self.components()?.admission.may_expose(&target.kind.plural);
+        let mut write = WriteOp {
             engine: self,
             context,
             target,
@@ -66,14 +86,21 @@ impl Engine {
             dry_run: options.dry_run,
             admit,
             may_drop_managed_fields: !options.is_apply,
+            withholds_object,
             reached_store: Default::default(),
         };
+
         let mut retries = if self.is_retryable(target, &object)? { MAX_ATTEMPTS - 1 } else { 0 };
         let mut object = object;
         loop {
-            match self.try_create(&write, object, template, options).await? {
-                Err(_) if retries > 0 => retries -= 1,
-                outcome => return outcome,
+            let attempt = self.try_create(&write, NewObject { object, decode, template }, options).await;
+            match attempt {
+                // A webhook or a policy was configured during this request, and needs the whole object.
+                Err(status) if write.withholds_object && status == admission::object_withheld() => {
+                    write.withholds_object = false;
+                }
+                Ok(Err(_)) if retries > 0 => retries -= 1,
+                outcome => return outcome?,
             }
             object = decode()?;
         }
@@ -87,33 +114,25 @@ impl Engine {
     async fn try_create(
         &self,
         write: &WriteOp<'_>,
-        mut object: Value,
-        template: Option<&Template>,
+        NewObject { mut object, decode, template }: NewObject<'_>,
         options: &WriteOptions,
     ) -> Result<Result<ObjectBody, Status>, Status> {
         let (context, target) = (write.context, write.target);
-        mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
-        wipe_system_fields(&mut object);
-        // A dry run returns the parsed object, and webhooks and policies may read or change any part of it.
-        let admission = &self.components()?.admission;
-        let rendering = template.filter(|_| !options.dry_run && !admission.may_expose(&target.kind.plural));
-        let rendered = rendering.and_then(|template| template.rendered.get());
-        if rendered.is_none() {
-            record_ownership(write, &mut object, template, options).await;
-        }
+        let rendered = template.filter(|_| write.withholds_object).and_then(|template| template.rendered.get());
+        prepare(write, &mut object, template, rendered, options).await?;
+        let comparison = template.and_then(|_| Comparison::start(write, &object, decode, options));
+
         write.mutate(&mut object, None).await?;
         mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
         let generated = generate_name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);
-        let Validated { linked_writes, matches_template } = write.validate(&mut object, None, template).await?;
-        let parts = rendered.map(|rendered| rendered.complete(&target.kind, &mut object, matches_template));
-        if parts.is_none() {
-            target.kind.normalize_for_storage(&mut object);
-            if let Some(template) = rendering.filter(|_| matches_template) {
-                template.rendered.get_or_init(|| Rendered::new(&object));
-            }
-        }
+
+        let mut completed = match comparison {
+            None => complete(write, &mut object, template, rendered).await?,
+            // Boxed, so that the future of every other create is no larger.
+            Some(comparison) => Box::pin(comparison.complete_both(&mut object, template, rendered)).await?,
+        };
 
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
@@ -129,8 +148,8 @@ impl Engine {
             let reason = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, reason));
         }
-        let raw = parts.as_ref().map(|parts| parts.as_raw()).unwrap_or_default();
-        match write.persist(&key, None, Some(object), linked_writes, raw).await? {
+        let linked_writes = std::mem::take(&mut completed.validated.linked_writes);
+        match write.persist(&key, None, Some(object), linked_writes, completed.raw_parts()).await? {
             CommitOutcome::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
             CommitOutcome::Conflict(_) if generated => Ok(Err(already_exists(target, &name, generated))),
             CommitOutcome::Conflict(_) => Err(already_exists(target, &name, generated)),
@@ -172,6 +191,48 @@ impl Engine {
         let key = (kind.group.clone(), kind.plural.clone());
         Ok(self.components()?.linked_writes.get(&key).cloned())
     }
+}
+
+/// Prepares a decoded object for admission. If its text is `rendered`, its managed fields are added only as text.
+pub(super) async fn prepare(
+    write: &WriteOp<'_>,
+    object: &mut Value,
+    template: Option<&Template>,
+    rendered: Option<&Rendered>,
+    options: &WriteOptions,
+) -> Result<(), Status> {
+    mutation::ensure_namespace_matches(object, &write.target.namespace)?;
+    wipe_system_fields(object);
+
+    if rendered.is_none() {
+        record_ownership(write, object, template, options).await;
+    }
+    Ok(())
+}
+
+/// Validates a mutated object, and normalizes it for storage.
+pub(super) async fn complete(
+    write: &WriteOp<'_>,
+    object: &mut Value,
+    template: Option<&Template>,
+    rendered: Option<&Rendered>,
+) -> Result<Completed, Status> {
+    let kind = &write.target.kind;
+    let validated = write.validate(object, None, template).await?;
+
+    if let Some(rendered) = rendered {
+        let parts = rendered.complete(kind, object, validated.matches_template);
+        return Ok(Completed { validated, parts: Some(parts) });
+    }
+
+    kind.normalize_for_storage(object);
+    if let Some(template) = template
+        && write.withholds_object
+        && validated.matches_template
+    {
+        template.rendered.get_or_init(|| Rendered::new(object));
+    }
+    Ok(Completed { validated, parts: None })
 }
 
 /// Sets the managed fields of a new object.

@@ -54,6 +54,7 @@ impl Engine {
             dry_run: options.dry_run,
             admit,
             may_drop_managed_fields: false,
+            withholds_object: false,
             reached_store: Default::default(),
         };
         let key = self.key(&target.kind, &target.namespace, &target.name);

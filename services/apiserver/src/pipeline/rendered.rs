@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 use trireme_kinds::{Kind, ValidPod};
-use trireme_machinery::{meta, tree};
+use trireme_machinery::tree;
 
 use crate::storage::RawParts;
 
@@ -47,9 +47,8 @@ impl Rendered {
         if let Some(skipped) = skipped {
             pod["spec"] = skipped;
         }
-        // A webhook that was configured during this request may have set some.
-        let managed_fields = self.managed_fields.as_ref().filter(|_| meta::managed_fields(pod).is_empty());
-        let managed_fields = managed_fields.map(|pattern| pattern.fill(created_at(pod)));
+
+        let managed_fields = self.managed_fields.as_ref().map(|pattern| pattern.fill(created_at(pod)));
         if managed_fields.is_some() {
             pod["metadata"]["managedFields"] = Value::Null;
         }

@@ -1,5 +1,7 @@
 //! Shares the decoding, the defaults and the field ownership of Pods whose requests differ only in the name, as those of
 //! one ReplicaSet do. Admission runs for every Pod, and a spec is validated again if admission has left it different.
+//!
+//! The result must be the same as without a template, which [`super::fast_path_check`] verifies in tests.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher as _, Hash, Hasher};

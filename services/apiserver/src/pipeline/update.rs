@@ -138,6 +138,7 @@ impl Engine {
             dry_run: options.dry_run,
             admit,
             may_drop_managed_fields: !options.is_apply,
+            withholds_object: false,
             reached_store: Default::default(),
         }
     }

@@ -48,6 +48,8 @@ pub(super) struct WriteOp<'a> {
     /// Whether an object that is too large for the store is written without its `managedFields`, as upstream does for
     /// all but an apply and a delete.
     pub(super) may_drop_managed_fields: bool,
+    /// Whether no webhook or policy may see the object, because its text is shared with a template's other Pods.
+    pub(super) withholds_object: bool,
     /// Whether an attempt has reached the store. After that, a failed write may have committed and must not be
     /// repeated.
     pub(super) reached_store: AtomicBool,
@@ -324,7 +326,7 @@ impl WriteOp<'_> {
             options: &self.options,
             dry_run: self.dry_run,
             reinvocation: Reinvocation::default(),
-            versions: Versions::default(),
+            versions: Versions::new(self.withholds_object),
         }
     }
 }

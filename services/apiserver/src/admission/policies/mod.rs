@@ -82,8 +82,14 @@ impl<R: Rules> Policies<R> {
     }
 
     /// The policies that may apply to a write.
-    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[BoundPolicy<R>]> {
-        if is_exempt(attributes) { Arc::default() } else { self.source.current() }
+    fn applicable(&self, attributes: &Attributes<'_>) -> Result<Arc<[BoundPolicy<R>]>, Status> {
+        if is_exempt(attributes) {
+            return Ok(Arc::default());
+        }
+
+        let policies = self.source.current();
+        attributes.versions.check_exposure(attributes.kind, policies.iter().map(|bound| &bound.policy.criteria))?;
+        Ok(policies)
     }
 
     /// The policies to evaluate, and the denials from those that cannot be evaluated.

@@ -115,7 +115,7 @@ impl Plugin for MutatingAdmissionPolicy {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        let bound = self.policies.applicable(attributes);
+        let bound = self.policies.applicable(attributes)?;
         if bound.is_empty() {
             return Ok(());
         }

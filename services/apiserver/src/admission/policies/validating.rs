@@ -47,7 +47,7 @@ impl Plugin for ValidatingAdmissionPolicy {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let bound = self.policies.applicable(attributes);
+        let bound = self.policies.applicable(attributes)?;
         if bound.is_empty() {
             return Ok(());
         }

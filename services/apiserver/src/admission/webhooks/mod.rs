@@ -79,8 +79,14 @@ impl Webhooks {
     }
 
     /// The webhooks that may apply to a write.
-    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
-        if is_exempt(attributes) || crate::outbound::is_isolated() { Arc::default() } else { self.source.current() }
+    fn applicable(&self, attributes: &Attributes<'_>) -> Result<Arc<[Webhook]>, Status> {
+        if is_exempt(attributes) || crate::outbound::is_isolated() {
+            return Ok(Arc::default());
+        }
+
+        let webhooks = self.source.current();
+        attributes.versions.check_exposure(attributes.kind, webhooks.iter().map(|webhook| &webhook.criteria))?;
+        Ok(webhooks)
     }
 
     /// How a write matches a webhook, and the objects to send to it; `None` if the webhook is skipped.

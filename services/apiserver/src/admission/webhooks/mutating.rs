@@ -136,7 +136,7 @@ impl Plugin for MutatingAdmissionWebhook {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        let webhooks = self.webhooks.applicable(attributes);
+        let webhooks = self.webhooks.applicable(attributes)?;
         if webhooks.is_empty() {
             return Ok(());
         }

@@ -83,7 +83,7 @@ impl Plugin for ValidatingAdmissionWebhook {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let webhooks = self.webhooks.applicable(attributes);
+        let webhooks = self.webhooks.applicable(attributes)?;
         let mut matching = Vec::new();
         for webhook in webhooks.iter() {
             if let Some((matched, objects)) = self.webhooks.match_webhook(webhook, attributes).await? {

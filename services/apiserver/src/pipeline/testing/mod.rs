@@ -26,6 +26,7 @@ mod reset_volumes;
 mod undo;
 mod watch_faults;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -58,6 +59,8 @@ pub(crate) struct Testing {
     parsed_faults: parking_lot::Mutex<Vec<faults::Fault>>,
     advances: Option<Arc<Kind>>,
     pub(crate) fork: Option<Forked>,
+    /// The file of `--fast-path-report`.
+    pub(super) fast_path_report: Option<PathBuf>,
 }
 
 /// Where a fork's objects came from.
@@ -80,6 +83,7 @@ impl Testing {
             parsed_faults: Default::default(),
             advances: kind(args.enable_test_clock, CLOCK_ADVANCES),
             fork,
+            fast_path_report: args.fast_path_report.clone(),
         }
     }
 
