@@ -83,14 +83,21 @@ impl Namespaces {
         let scratch = tempfile::Builder::new().prefix(&self.scratch_prefix()).tempdir()?;
         symlink(scratch.path(), self.scratch_link())?;
         self.launcher.start(&launcher(&self.state, scratch.path(), limits_warning)?)?;
+
         let started = Instant::now();
-        while !scratch.path().join(READY_FILE).exists() {
+        let pid = loop {
+            if let Some(pid) = ready_holder(scratch.path())? {
+                break pid;
+            }
+
             let is_waiting = self.launcher.pid(LAUNCHER).is_some() && started.elapsed() < START_TIMEOUT;
             ensure!(is_waiting, "failed to create the namespaces; {}", self.launcher.log_tail(LAUNCHER));
             std::thread::sleep(POLL_INTERVAL);
-        }
-        let pid = fs::read(scratch.keep().join("child_pid")).context("RootlessKit has written no child_pid")?;
-        state::write_atomically(&pid_file(&self.state), &pid)
+        };
+
+        // RootlessKit uses the directory for as long as it runs.
+        let _kept = scratch.keep();
+        state::write_atomically(&pid_file(&self.state), pid.to_string().as_bytes())
     }
 
     /// Prepares `trireme` to run inside. It is terminated if this process dies.
@@ -207,6 +214,19 @@ pub(crate) fn as_owner_of_all_ids(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// The holder's pid on the host, once the holder is ready and RootlessKit has reported that pid in its directory.
+///
+/// RootlessKit lets the holder start before it writes the file, so the two can happen in either order.
+fn ready_holder(scratch: &Path) -> anyhow::Result<Option<u32>> {
+    if !scratch.join(READY_FILE).exists() {
+        return Ok(None);
+    }
+
+    // The file is empty between its creation and the write.
+    let text = state::if_exists(&scratch.join("child_pid"), fs::read_to_string)?;
+    Ok(text.and_then(|text| text.trim().parse().ok()))
+}
+
 /// The host's pid of the first process in the namespaces.
 fn holder_pid(state: &StateDir) -> Option<u32> {
     state.rootless_processes().pid(LAUNCHER)?;
@@ -247,4 +267,28 @@ fn launcher(state: &StateDir, scratch: &Path, limits_warning: Option<&str>) -> a
     // RootlessKit runs `ip`, which may not be in a user's PATH.
     process.environment.push(("PATH".to_owned(), binaries::search_path().to_string_lossy().into_owned()));
     Ok(process)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_holder_can_be_ready_before_its_pid_is_written() -> anyhow::Result<()> {
+        let scratch = tempfile::tempdir()?;
+        let child_pid = scratch.path().join("child_pid");
+
+        fs::write(scratch.path().join(READY_FILE), "")?;
+        assert_eq!(ready_holder(scratch.path())?, None);
+
+        fs::write(&child_pid, "")?;
+        assert_eq!(ready_holder(scratch.path())?, None);
+
+        fs::write(&child_pid, "42")?;
+        assert_eq!(ready_holder(scratch.path())?, Some(42));
+
+        fs::remove_file(scratch.path().join(READY_FILE))?;
+        assert_eq!(ready_holder(scratch.path())?, None);
+        Ok(())
+    }
 }
