@@ -1,5 +1,5 @@
 //! Runs the commands of `docs/start/tutorial.md`, and compares the output that it shows. The end-to-end tests and the
-//! Compose tests both include this module.
+//! Compose tests both include this module. `tests/pages` has the shell, and runs the other pages.
 //!
 //! An `sh` block that starts with a comment is only for the way of starting a cluster that the comment names. A block
 //! without output runs once, and must succeed. A block that is followed by a `text` block is repeated until it prints
@@ -8,19 +8,13 @@
 use std::{process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use regex::Regex;
-use trireme_testkit::{kubectl, poll};
+use trireme_testkit::poll;
+
+use crate::pages::Shell;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/tutorial.md");
 const WAYS: [&str; 2] = ["# With Docker Compose\n", "# On a Linux host\n"];
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The parts of an output that differ between runs.
-const VARIABLE: &str = r"(?x)
-    \d{4}-\d\d-\d\dT[\d:.]+Z | \([^()]+\ ago\) | \b[\d.]+\ (s|ms|µs)\b    # times
-    | █+ | \b[0-9a-f]{32}\b | \brevision\ \d+                             # a trace's bars and ID, and revisions
-    | \bweb-[-\w…]+ | \bnode-\d | \b127\.0\.0\.1:\d+                      # generated names and ports
-    | \b\d+\ \S+_[-0-9a-f]{36}                                            # a worker and its number of shards
-";
 
 /// The sections that wait for minutes.
 pub(crate) const SLOW_SECTIONS: [&str; 2] = ["Lose a store member, and then the quorum", "Lose a node"];
@@ -50,37 +44,25 @@ fn steps<'a>(page: &'a str, way: &str, skipped: &[&str]) -> anyhow::Result<Vec<S
 
 /// Runs the tutorial for `way`, which is "Compose" or "host", without the `skipped` sections. `bash` prepares a shell
 /// in the working directory, and `prelude` runs first.
-pub(crate) fn run(way: &str, skipped: &[&str], prelude: &str, bash: impl Fn() -> Command) -> anyhow::Result<()> {
-    // The functions and variables that one block leaves for the next.
-    let session = tempfile::NamedTempFile::new()?;
-    let execute = |options: &str, commands: &str| {
-        let script = format!("exec 2>&1; . \"$0\"; set {options}\n{commands}\n(declare -f; export -p) >\"$0\"");
-        let mut bash = bash();
-        bash.args(["-c", &script]).arg(session.path());
-        kubectl::run(bash, "")
-    };
-    execute("-ae", prelude)?.ok()?;
+pub(crate) fn run(
+    way: &str,
+    skipped: &[&str],
+    prelude: &str,
+    bash: impl Fn() -> Command + 'static,
+) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let shell = Shell::new(directory.path(), bash)?;
+    shell.run(prelude)?;
+
     let page = std::fs::read_to_string(PAGE).context(PAGE)?;
     for Step { commands, output } in steps(&page, way, skipped)? {
         if let Some(expected) = output {
-            poll::until(commands, OUTPUT_TIMEOUT, || compare(expected, &execute("-a", commands)?.stdout))?;
+            poll::until(commands, OUTPUT_TIMEOUT, || shell.compare(expected, &shell.execute("", commands)?.stdout))?;
         } else {
-            let result = execute("-ae", commands)?;
+            let result = shell.execute("-e", commands)?;
             ensure!(result.code == 0, "these commands failed:\n{commands}\n{}", result.stdout);
         }
     }
-    Ok(())
-}
 
-/// Requires the expected lines in their order. `…` matches any text, and the amount of white space is ignored.
-fn compare(expected: &str, actual: &str) -> anyhow::Result<()> {
-    let variable = Regex::new(VARIABLE)?;
-    let normalize = |text: &str| Vec::from_iter(variable.replace_all(text, "#").split_whitespace()).join(" ");
-    let mut lines = actual.lines().map(normalize);
-    for line in expected.lines().filter(|line| !matches!(line.trim(), "" | "…")) {
-        let parts = Vec::from_iter(line.split('…').map(|part| regex::escape(&normalize(part))));
-        let pattern = Regex::new(&format!("^{}$", parts.join(".*")))?;
-        ensure!(lines.any(|actual| pattern.is_match(&actual)), "no line like {line:?} in:\n{actual}");
-    }
     Ok(())
 }

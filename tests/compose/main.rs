@@ -17,8 +17,11 @@ mod images;
 mod jaeger;
 mod load_balancer;
 mod main_use;
+mod manual;
 mod migrations;
 mod one_container;
+#[path = "../pages/mod.rs"]
+mod pages;
 mod postgres;
 mod published_images;
 mod recorder_database;

@@ -1,4 +1,5 @@
-//! What Trireme is for: `docker compose up`, follow a request in Jaeger, and scale the workers.
+//! What Trireme is for: `docker compose up`, follow a request in Jaeger, and scale the workers. The commands are
+//! those of the README.
 
 use std::time::Duration;
 
@@ -9,14 +10,24 @@ use trireme_tests::trace::require_complete_trace;
 
 use crate::{
     jaeger,
+    manual::{Terminal, started_stack},
+    pages::{Block, Shell, blocks_of},
     scale::wait_for_balance,
     stack::{Stack, docker},
 };
 
+/// The number of workers that the README scales to.
+const WORKERS: usize = 4;
+
 #[test]
 fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow::Result<()> {
-    let stack = Stack::up()?;
-    stack.apply_web("traced")?;
+    let [start, deploy, scale] = blocks_of("one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work")?;
+    let terminal = Terminal::new()?;
+    terminal.shell.paste(&start)?;
+    let stack = started_stack()?;
+
+    terminal.shell.paste(&deploy)?;
+    stack.wait_for_rollout("default")?;
     let trace = poll::until("a complete trace", Duration::from_secs(60), || {
         let trace = require_complete_trace(&jaeger::latest_deployment_trace()?)?;
         let warnings = jaeger::warnings(&trace[0].trace)?;
@@ -32,17 +43,37 @@ fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow
     }
     a_command_on_two_api_servers_has_one_root(&stack)?;
 
-    stack.scale_workers(3)?;
-    wait_for_balance(&stack, 3)?;
+    add_workers_under_load(&terminal.shell, &stack, scale)?;
     let status = stack.compose(&["run", "--rm", "-T", "cli", "trireme", "status", "-o", "json"])?;
     let status: Value = serde_json::from_str(&status)?;
     let services = status["services"].as_array().context("services")?;
-    assert!(services.contains(&json!({"name": "controllers", "status": "Ready", "replicas": 3})), "{status}");
+    assert!(services.contains(&json!({"name": "controllers", "status": "Ready", "replicas": WORKERS})), "{status}");
     assert!(services.iter().any(|service| service["name"] == "scheduler"), "{status}");
-    assert!(status["storeMembers"][2]["reachable"] == true && status["workers"][2]["rate"].is_u64(), "{status}");
-    stack.kubectl("scale deployment/web --namespace traced --replicas=3")?.ok()?;
-    stack.wait_for_rollout("traced")?;
-    stack.kubectl("delete namespace traced --wait=false")?.ok().map(drop)
+    assert!(status["storeMembers"][2]["reachable"] == true, "{status}");
+    assert!(status["workers"][WORKERS - 1]["rate"].is_u64(), "{status}");
+
+    stack.kubectl("scale deployment/web --replicas=3")?.ok()?;
+    stack.wait_for_rollout("default")?;
+    stack.kubectl("delete deployment/web service/web configmap/part-1 configmap/part-2")?.ok().map(drop)
+}
+
+fn add_workers_under_load(shell: &Shell, stack: &Stack, block: Block) -> anyhow::Result<()> {
+    let [load, scale] = block.into_steps()?;
+    let mut load = shell.start(&load.command)?;
+    load.wait_for(|output| find_table(output, 1))?;
+
+    shell.enter(&scale)?;
+    load.wait_for(|output| find_table(output, WORKERS))?;
+
+    // The load would go on for five minutes.
+    load.interrupt()?;
+    wait_for_balance(stack, WORKERS)
+}
+
+/// A table in the load's output that lists this many workers.
+fn find_table(output: &str, workers: usize) -> Option<String> {
+    let mut tables = output.split("WORKER").skip(1);
+    tables.find(|table| table.lines().skip(1).take_while(|row| !row.is_empty()).count() == workers).map(str::to_owned)
 }
 
 fn a_command_on_two_api_servers_has_one_root(stack: &Stack) -> anyhow::Result<()> {
@@ -50,7 +81,7 @@ fn a_command_on_two_api_servers_has_one_root(stack: &Stack) -> anyhow::Result<()
     let script = r#"for server; do n=$((n + 1))
         wget --no-proxy -qO /dev/null --no-check-certificate --header "Authorization: Bearer $(cut -d, -f1 /pki/tokens.csv)" \
             --header 'Kubectl-Session: one' --header 'Kubectl-Command: kubectl split' --header 'Content-Type: application/json' \
-            --post-data '{"metadata": {"name": "part-'$n'"}}' https://$server:6443/api/v1/namespaces/traced/configmaps &
+            --post-data '{"metadata": {"name": "part-'$n'"}}' https://$server:6443/api/v1/namespaces/default/configmaps &
         done; wait"#;
     docker(&["exec", &servers[0].id, "sh", "-c", script, "-", "localhost", &servers[1].id[..12]])?;
     poll::until("one root", Duration::from_secs(60), || {

@@ -44,6 +44,7 @@ mod lan;
 mod load_balancer;
 mod loopback;
 mod machines;
+mod manual;
 mod metrics;
 mod network_policy;
 mod node_failures;
@@ -52,6 +53,8 @@ mod node_pools;
 mod node_pressure;
 mod other_directory;
 mod overload;
+#[path = "../pages/mod.rs"]
+mod pages;
 mod permissions;
 mod pod_features;
 mod pod_lifecycle;

@@ -1,7 +1,7 @@
 //! Named clusters of an ordinary user, without sudo. The host has no tun device and no delegated cgroup, so the
 //! namespaces' uplink is a link that leads nowhere; `tests/vm/rootless.sh` has both.
 
-use std::{env, fs, process::Command};
+use std::{env, fs, path::Path, process::Command};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use trireme_testkit::{
 
 use crate::{
     host::{isolate, sh},
+    pages::Shell,
     support::LONG_TIMEOUT,
 };
 
@@ -57,12 +58,13 @@ metadata: {name: echo}
 spec: {type: LoadBalancer, selector: {app: echo}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}
 ";
 
-struct Host {
+/// A host with a user who has no sudo.
+pub(crate) struct Host {
     directory: tempfile::TempDir,
 }
 
 impl Host {
-    fn new(subordinate_ids: u32) -> anyhow::Result<Self> {
+    pub(crate) fn new(subordinate_ids: u32) -> anyhow::Result<Self> {
         isolate()?;
         let directory = tempfile::tempdir()?;
         let root = directory.path();
@@ -86,13 +88,15 @@ impl Host {
 
     /// Runs a line in the project as the user.
     fn run(&self, line: &str) -> anyhow::Result<Output> {
-        let root = self.directory.path();
-        let mut command = Command::new("setpriv");
-        command.args([format!("--reuid={USER}"), format!("--regid={USER}")]).arg("--clear-groups");
-        command.args(["timeout", "180", "sh", "-ec", line]).current_dir(root.join("home/project")).env_clear();
-        command.env("PATH", format!("{}:{}", root.display(), env::var("PATH")?));
-        command.env("HOME", root.join("home")).env("TMPDIR", root.join("home/tmp"));
+        let mut command = as_user(self.directory.path(), "sh");
+        command.args(["-ec", line]);
         kubectl::run(command, "")
+    }
+
+    /// The user's shell in the project, for the commands of a page.
+    pub(crate) fn shell(&self) -> anyhow::Result<Shell> {
+        let root = self.directory.path().to_owned();
+        Shell::new(&root.join("home"), move || as_user(&root, "bash"))
     }
 
     fn refusal(&self, line: &str) -> anyhow::Result<String> {
@@ -118,6 +122,16 @@ impl Host {
             home.display()
         ))
     }
+}
+
+/// Prepares a binary to run in the project as the user. `root` is the directory of a [`Host`].
+fn as_user(root: &Path, binary: &str) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args([format!("--reuid={USER}"), format!("--regid={USER}")]).arg("--clear-groups");
+    command.args(["timeout", "180", binary]).current_dir(root.join("home/project")).env_clear();
+    command.env("PATH", format!("{}:{}", root.display(), env::var("PATH").expect("PATH is set")));
+    command.env("HOME", root.join("home")).env("TMPDIR", root.join("home/tmp"));
+    command
 }
 
 impl Drop for Host {
