@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost::Message as _;
 use serde_json::{Value, json};
 use trireme_proto::resources::v1 as resources;
+use trireme_proto::trireme::writes::v1::Write;
 
 use super::probe::{Protocol, Request};
 
@@ -57,6 +58,15 @@ fn secrets(token_id: &str) -> Rows {
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
         "subjects": [{"kind": "User", "name": "u"}],
     });
+    let bind_over_grpc = resources::Request {
+        verb: "create".into(),
+        group: "rbac.authorization.k8s.io".into(),
+        version: "v1".into(),
+        resource: "clusterrolebindings".into(),
+        options: json!({"dryRun": ["All"]}).to_string().into(),
+        body: binding.to_string().into(),
+        ..Default::default()
+    };
     let review = json!({"spec": {"user": "u", "nonResourceAttributes": {"path": "/", "verb": "get"}}});
     let binding_path = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
     let enrollment = format!("/api/v1/namespaces/kube-system/secrets/trireme-control-plane-{token_id}");
@@ -75,7 +85,10 @@ fn secrets(token_id: &str) -> Rows {
             "Write as the user in a front proxy's headers",
             vec![create(binding_path, &binding).with(["X-Remote-User: u", "X-Remote-Group: system:masters"])],
         ),
-        ("Make a user an administrator", vec![create(binding_path, &binding)]),
+        (
+            "Make a user an administrator, over REST or gRPC",
+            vec![create(binding_path, &binding), submit(bind_over_grpc)],
+        ),
         (
             "Check whose a token is",
             vec![create("/apis/authentication.k8s.io/v1/tokenreviews", &json!({"spec": {"token": "t"}}))],
@@ -335,6 +348,14 @@ fn grpc(port: &'static str, method: &str, message: &[u8]) -> Request {
     let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
     let request = Request { protocol: Protocol::Grpc, port, method: "POST", body, ..get(format!("/{method}")) };
     request.with(["Content-Type: application/grpc", "TE: trailers"])
+}
+
+/// Sends one write on the stream that components use.
+fn submit(request: resources::Request) -> Request {
+    let mut write = Write::default();
+    write.request = Some(request);
+    let call = grpc("resources", "trireme.writes.v1.Writes/Submit", &write.encode_to_vec());
+    Request { protocol: Protocol::WriteStream, ..call }
 }
 
 impl Request {

@@ -12,7 +12,9 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use prost::Message as _;
 use serde_json::Value;
+use trireme_proto::trireme::writes::v1::Outcome;
 use trireme_testkit::Cluster;
 
 use crate::{bus, host::sh};
@@ -44,6 +46,8 @@ pub(super) enum Protocol {
     /// A SelfSubjectAccessReview, for a permission that has no endpoint of its own.
     Review,
     Grpc,
+    /// A gRPC stream with one write, which is authorized on its own.
+    WriteStream,
     /// The path is a command to NATS.
     Nats,
     NatsRoute,
@@ -98,7 +102,10 @@ impl Prober {
         let file = |index: usize| directory.path().join(index.to_string());
         let mut sections = Vec::new();
         for (index, request) in requests.iter().enumerate() {
-            if matches!(request.protocol, Protocol::Http | Protocol::Https | Protocol::Review | Protocol::Grpc) {
+            if matches!(
+                request.protocol,
+                Protocol::Http | Protocol::Https | Protocol::Review | Protocol::Grpc | Protocol::WriteStream
+            ) {
                 sections.push(self.curl_section(credential, request, &file(index))?);
             }
         }
@@ -168,7 +175,12 @@ impl Prober {
                 let read = bus::start_tls(connect()?, &self.pki, credential.certificate())?.read_exact(&mut greeting);
                 return Ok(read.is_ok() && &greeting == b"INFO");
             }
-            Protocol::Http | Protocol::Https | Protocol::Review | Protocol::Grpc | Protocol::AgentSocket => {}
+            Protocol::Http
+            | Protocol::Https
+            | Protocol::Review
+            | Protocol::Grpc
+            | Protocol::WriteStream
+            | Protocol::AgentSocket => {}
         }
         let read = |extension| {
             String::from_utf8_lossy(&fs::read(file.with_extension(extension)).unwrap_or_default()).into_owned()
@@ -181,11 +193,9 @@ impl Prober {
             return Ok(connect().map(|_| false)?);
         };
         match status {
-            200 if request.protocol == Protocol::Grpc => {
-                // PERMISSION_DENIED and UNAUTHENTICATED. Any other status is from the method itself.
-                let code = head.lines().find_map(|line| line.strip_prefix("grpc-status: ")).map(str::trim);
-                ensure!(code != Some("12"), "there is no such method");
-                Ok(!matches!(code, Some("7" | "16")))
+            200 if request.protocol == Protocol::Grpc => is_call_allowed(&head),
+            200 if request.protocol == Protocol::WriteStream => {
+                Ok(is_call_allowed(&head)? && is_write_allowed(&fs::read(file.with_extension("body"))?)?)
             }
             201 if request.protocol == Protocol::Review => {
                 Ok(serde_json::from_str::<Value>(&body)?["status"]["allowed"] == true)
@@ -197,4 +207,25 @@ impl Prober {
             status => bail!("{status}: {body}"),
         }
     }
+}
+
+/// Reads the status of a gRPC call from its headers and trailers.
+fn is_call_allowed(head: &str) -> anyhow::Result<bool> {
+    let code = head.lines().find_map(|line| line.strip_prefix("grpc-status: ")).map(str::trim);
+    ensure!(code != Some("12"), "there is no such method");
+    // PERMISSION_DENIED and UNAUTHENTICATED. Any other status is from the method itself.
+    Ok(!matches!(code, Some("7" | "16")))
+}
+
+/// Reads the only outcome in the response of a write stream.
+fn is_write_allowed(response: &[u8]) -> anyhow::Result<bool> {
+    // A gRPC message follows a flag and its length.
+    let outcome = Outcome::decode(response.get(5..).context("the write has no outcome")?)?;
+    if outcome.answer.is_some() {
+        return Ok(true);
+    }
+
+    let status: Value = serde_json::from_slice(&outcome.status)?;
+    ensure!(status["code"] == 401 || status["code"] == 403, "{status}");
+    Ok(false)
 }
