@@ -62,8 +62,8 @@ fn history_that_fills_the_store_is_compacted_before_the_interval_ends() -> anyho
 
 #[test]
 fn a_stalled_cache_queue_or_lease_is_reported() -> anyhow::Result<()> {
-    let cluster =
-        Cluster::up(Options::new(&format!("{CONTROL_PLANE} --set apiserver.runtime-config=policy/v1=false")))?;
+    let options = Options::new(&format!("{CONTROL_PLANE} --set apiserver.runtime-config=policy/v1=false"));
+    let cluster = Cluster::up(options.env("TRIREME_STALL_TIMEOUT", "5s"))?;
     wait_for_problem(&cluster, "controllers: stalled cache: poddisruptionbudgets.policy\"")?;
     wait_for_problem(&cluster, "controllers: stalled queue: disruption\"")?;
     cluster.signal("store-1", Signal::SIGSTOP)?;

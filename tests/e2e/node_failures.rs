@@ -108,7 +108,9 @@ fn an_unreachable_node_loses_its_pods_and_recovers() -> anyhow::Result<()> {
 /// Services keep working, and the kubelet restarts a container by itself.
 #[test]
 fn a_node_keeps_working_without_the_control_plane() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons("--set kubelet.node-lease-duration-seconds=8"))?;
+    // The Lease expires before the caches count as stale.
+    let options = without_add_ons("--set kubelet.node-lease-duration-seconds=8").env("TRIREME_STALL_TIMEOUT", "10s");
+    let cluster = Cluster::up(options)?;
     cluster.apply(WEB)?;
     let pods = wait_for_ready_pods(&cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;

@@ -1,5 +1,6 @@
 //! Reports a cache, queue or lease that has stopped advancing, in the log and in the gauge `trireme_stalled`.
 
+use std::sync::LazyLock;
 use std::task;
 use std::time::Duration;
 
@@ -7,7 +8,19 @@ use metrics::Gauge;
 use trireme_service::actor::Timer;
 
 /// Waiting for this long without advancing is a stall.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A hidden setting, with which tests of a stall do not have to wait for the default.
+const TIMEOUT_VARIABLE: &str = "TRIREME_STALL_TIMEOUT";
+
+static TIMEOUT: LazyLock<Duration> = LazyLock::new(configured_timeout);
+
+fn configured_timeout() -> Duration {
+    let Ok(text) = std::env::var(TIMEOUT_VARIABLE) else { return DEFAULT_TIMEOUT };
+    trireme_service::args::parse_duration(&text).unwrap_or_else(|error| {
+        tracing::warn!(%error, "ignoring {TIMEOUT_VARIABLE}");
+        DEFAULT_TIMEOUT
+    })
+}
 
 /// Times the waits of one part of a component.
 pub(crate) struct StallDetector {
@@ -29,7 +42,7 @@ impl StallDetector {
         if !is_waiting {
             self.advanced();
         } else if !self.is_stalled {
-            self.timer.start(STALL_TIMEOUT);
+            self.timer.start(*TIMEOUT);
         }
     }
 
@@ -48,7 +61,7 @@ impl StallDetector {
         if has_stalled {
             self.is_stalled = true;
             self.gauge.increment(1);
-            tracing::warn!(name = self.name, "the {} has not advanced for {STALL_TIMEOUT:?}", self.kind);
+            tracing::warn!(name = self.name, "the {} has not advanced for {:?}", self.kind, *TIMEOUT);
         }
         has_stalled
     }
