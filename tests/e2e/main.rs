@@ -68,6 +68,7 @@ mod replacements;
 mod rootless;
 mod runtimes;
 mod shards;
+mod shared_cluster;
 mod site;
 mod soak;
 mod storage;

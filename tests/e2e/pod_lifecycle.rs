@@ -1,20 +1,18 @@
 //! Status reporting and enforcement by the kubelet while a Pod runs and stops.
 
-use trireme_testkit::Cluster;
-
-use crate::support::without_add_ons;
+use crate::shared_cluster::Namespace;
 
 /// A Pod with this spec, given as indented YAML.
 fn pod(name: &str, spec: &str) -> String {
     format!("---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:{spec}")
 }
 
-fn wait(cluster: &Cluster, pod: &str, field: &str, value: &str) -> anyhow::Result<()> {
-    cluster.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=120s"))?.ok().map(drop)
+fn wait(namespace: &Namespace, pod: &str, field: &str, value: &str) -> anyhow::Result<()> {
+    namespace.kubectl(&format!("wait pod/{pod} --for=jsonpath={{{field}}}={value} --timeout=120s"))?.ok().map(drop)
 }
 
-fn wait_ready(cluster: &Cluster, pods: &str) -> anyhow::Result<()> {
-    cluster.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=120s"))?.ok().map(drop)
+fn wait_ready(namespace: &Namespace, pods: &str) -> anyhow::Result<()> {
+    namespace.kubectl(&format!("wait pod {pods} --for=condition=Ready --timeout=120s"))?.ok().map(drop)
 }
 
 /// Its liveness probe fails first, and stopping it then takes minutes.
@@ -31,16 +29,16 @@ const HUNG: &str = "
 
 #[test]
 fn probes_and_exits_are_reported_while_a_container_is_being_stopped() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    cluster.apply(&(pod("hung", HUNG) + &pod("half", HALF_STARTED)))?;
-    wait_ready(&cluster, "hung")?;
-    cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
-    wait(&cluster, "hung", ".status.containerStatuses[0].ready", "false")?;
-    cluster.kubectl("exec hung -c a -- /echo get 127.0.0.1:8081/exit?code=7")?;
-    wait(&cluster, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
-    wait(&cluster, "hung", ".status.containerStatuses[0].restartCount", "0")?;
-    wait(&cluster, "half", ".status.containerStatuses[0].ready", "true")?;
-    wait(&cluster, "half", ".status.containerStatuses[1].ready", "false")
+    let namespace = Namespace::create("probes")?;
+    namespace.apply(&(pod("hung", HUNG) + &pod("half", HALF_STARTED)))?;
+    wait_ready(&namespace, "hung")?;
+    namespace.kubectl("exec hung -c a -- /echo get 127.0.0.1:8080/unready")?.ok()?;
+    wait(&namespace, "hung", ".status.containerStatuses[0].ready", "false")?;
+    namespace.kubectl("exec hung -c a -- /echo get 127.0.0.1:8081/exit?code=7")?;
+    wait(&namespace, "hung", ".status.containerStatuses[1].state.terminated.exitCode", "7")?;
+    wait(&namespace, "hung", ".status.containerStatuses[0].restartCount", "0")?;
+    wait(&namespace, "half", ".status.containerStatuses[0].ready", "true")?;
+    wait(&namespace, "half", ".status.containerStatuses[1].ready", "false")
 }
 
 /// The sync that started the first container is stuck in the second one's hook.
@@ -61,17 +59,17 @@ const STUCK_IN_HOOK: &str = "
 
 #[test]
 fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", SIMPLE)))?;
-    wait_ready(&cluster, "plain")?;
+    let namespace = Namespace::create("deadline")?;
+    namespace.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", SIMPLE)))?;
+    wait_ready(&namespace, "plain")?;
     // Its address is reported before the hook returns.
-    cluster.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=120s")?.ok()?;
+    namespace.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=120s")?.ok()?;
     for name in ["plain", "stuck"] {
-        cluster.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
-        wait(&cluster, name, ".status.reason", "DeadlineExceeded")?;
-        wait(&cluster, name, ".status.phase", "Failed")?;
+        namespace.kubectl(&format!(r#"patch pod {name} --patch={{"spec":{{"activeDeadlineSeconds":1}}}}"#))?.ok()?;
+        wait(&namespace, name, ".status.reason", "DeadlineExceeded")?;
+        wait(&namespace, name, ".status.phase", "Failed")?;
     }
-    wait(&cluster, "plain", ".status.containerStatuses[0].state.terminated.exitCode", "0")
+    wait(&namespace, "plain", ".status.containerStatuses[0].state.terminated.exitCode", "0")
 }
 
 /// The main container's hooks get a 404 and outlast the test; the sidecar's hook makes it unready.
@@ -93,13 +91,13 @@ const WITH_SIDECAR: &str = "
 
 #[test]
 fn a_sidecar_drains_while_the_main_container_stops() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    cluster.apply(&pod("mesh", WITH_SIDECAR))?;
-    wait_ready(&cluster, "mesh")?;
-    cluster.kubectl("delete pod mesh --wait=false")?.ok()?;
-    wait(&cluster, "mesh", ".status.initContainerStatuses[0].ready", "false")?;
+    let namespace = Namespace::create("sidecar")?;
+    namespace.apply(&pod("mesh", WITH_SIDECAR))?;
+    wait_ready(&namespace, "mesh")?;
+    namespace.kubectl("delete pod mesh --wait=false")?.ok()?;
+    wait(&namespace, "mesh", ".status.initContainerStatuses[0].ready", "false")?;
     for container in ["sidecar", "main"] {
-        assert_eq!(cluster.kubectl(&format!("exec mesh -c {container} -- /echo say running"))?.ok()?, "running\n");
+        assert_eq!(namespace.kubectl(&format!("exec mesh -c {container} -- /echo say running"))?.ok()?, "running\n");
     }
     Ok(())
 }
@@ -116,8 +114,8 @@ const RESIZABLE: &str = "
 fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
     const STATUS: &str = ".status.containerStatuses[0]";
     const RESIZE_REASON: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
-    let cluster = Cluster::up(without_add_ons(""))?;
-    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
+    let namespace = Namespace::create("resize")?;
+    let kubectl = |args: &str| namespace.kubectl(args)?.ok();
     let resize = |resources: &str| {
         let patch = format!(r#"{{"spec":{{"containers":[{{"name":"c","resources":{resources}}}]}}}}"#);
         kubectl(&format!("patch pod app --subresource=resize --patch={patch}"))
@@ -126,39 +124,42 @@ fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
         let cat = |file| kubectl(&format!("exec app -- /echo cat /sys/fs/cgroup/{file}"));
         cat("memory.max").or_else(|_| cat("memory/memory.limit_in_bytes"))
     };
-    cluster.apply(&pod("app", RESIZABLE))?;
-    wait_ready(&cluster, "app")?;
+    namespace.apply(&pod("app", RESIZABLE))?;
+    wait_ready(&namespace, "app")?;
     for mebibytes in [128, 48] {
         resize(&format!(r#"{{"limits":{{"memory":"{mebibytes}Mi"}}}}"#))?;
-        wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), &format!("{mebibytes}Mi"))?;
+        wait(&namespace, "app", &format!("{STATUS}.resources.limits.memory"), &format!("{mebibytes}Mi"))?;
         assert_eq!(limit()?, format!("{}\n", mebibytes << 20));
     }
 
     resize(r#"{"requests":{"memory":"8Ki"},"limits":{"memory":"8Ki"}}"#)?;
-    wait(&cluster, "app", RESIZE_REASON, "Error")?;
-    wait(&cluster, "app", &format!("{STATUS}.resources.limits.memory"), "48Mi")?;
-    wait(&cluster, "app", &format!("{STATUS}.restartCount"), "0")?;
+    wait(&namespace, "app", RESIZE_REASON, "Error")?;
+    wait(&namespace, "app", &format!("{STATUS}.resources.limits.memory"), "48Mi")?;
+    wait(&namespace, "app", &format!("{STATUS}.restartCount"), "0")?;
 
     resize(r#"{"limits":{"cpu":"400m","memory":"48Mi"}}"#)?;
-    wait(&cluster, "app", &format!("{STATUS}.restartCount"), "1")?;
-    wait(&cluster, "app", &format!("{STATUS}.resources.limits.cpu"), "400m")?;
+    wait(&namespace, "app", &format!("{STATUS}.restartCount"), "1")?;
+    wait(&namespace, "app", &format!("{STATUS}.resources.limits.cpu"), "400m")?;
     assert!(!kubectl("get pod app -o jsonpath={.status.conditions[*].type}")?.contains("Resize"));
     Ok(())
 }
 
 #[test]
 fn a_deleted_mirror_pod_is_recreated_with_its_status() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    let manifests = cluster.state().join("nodes/1/manifests");
+    let namespace = Namespace::create("mirror")?;
+    let manifests = namespace.cluster.state().join("nodes/1/manifests");
     std::fs::create_dir_all(&manifests)?;
-    std::fs::write(manifests.join("web.yaml"), pod("web", SIMPLE))?;
+    std::fs::write(
+        manifests.join("web.yaml"),
+        pod("web", SIMPLE).replace("{name: web}", "{name: web, namespace: mirror}"),
+    )?;
     let container_id = || {
-        cluster.kubectl("wait pod/web-node-1 --for=create --timeout=120s")?.ok()?;
-        wait_ready(&cluster, "web-node-1")?;
-        cluster.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
+        namespace.kubectl("wait pod/web-node-1 --for=create --timeout=120s")?.ok()?;
+        wait_ready(&namespace, "web-node-1")?;
+        namespace.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
     };
     let before = container_id()?;
-    cluster.kubectl("delete pod web-node-1 --timeout=120s")?.ok()?;
+    namespace.kubectl("delete pod web-node-1 --timeout=120s")?.ok()?;
     assert_eq!(container_id()?, before);
     Ok(())
 }
@@ -173,10 +174,10 @@ const OVER_SIZE_LIMIT: &str = "
 
 #[test]
 fn a_pod_that_exceeds_the_size_limit_of_an_empty_dir_is_evicted() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    cluster.apply(&pod("full", OVER_SIZE_LIMIT))?;
-    wait(&cluster, "full", ".status.reason", "Evicted")?;
-    let message = cluster.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;
+    let namespace = Namespace::create("size-limit")?;
+    namespace.apply(&pod("full", OVER_SIZE_LIMIT))?;
+    wait(&namespace, "full", ".status.reason", "Evicted")?;
+    let message = namespace.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;
     assert_eq!(message, "Usage of EmptyDir volume \"d\" exceeds the limit \"1\". ");
     Ok(())
 }
@@ -193,13 +194,13 @@ const WITH_DONGLE: &str = "
 
 #[test]
 fn an_advertised_resource_is_allocatable_and_a_forced_deletion_frees_it() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons("--no-console"))?;
+    let namespace = Namespace::create("dongle")?;
     let patch = r#"{"status":{"capacity":{"example.com/dongle":"1"}}}"#;
-    cluster.kubectl(&format!("patch node node-1 --subresource=status --patch={patch}"))?.ok()?;
+    namespace.kubectl(&format!("patch node node-1 --subresource=status --patch={patch}"))?.ok()?;
     for name in ["first", "second"] {
-        cluster.apply(&pod(name, WITH_DONGLE))?;
-        wait_ready(&cluster, name)?;
-        cluster.kubectl(&format!("delete pod {name} --force --grace-period=0"))?.ok()?;
+        namespace.apply(&pod(name, WITH_DONGLE))?;
+        wait_ready(&namespace, name)?;
+        namespace.kubectl(&format!("delete pod {name} --force --grace-period=0"))?.ok()?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::process::CommandExt as _, process::Command};
 
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, trireme_binary};
+use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
 fn stdout(command: &mut Command) -> anyhow::Result<String> {
     let output = command.output()?;
@@ -19,8 +19,10 @@ fn the_version_and_the_consoles_address_are_reported() -> anyhow::Result<()> {
         stdout(Command::new(binary).args(line.split(' ')).arg("--state-dir").arg(cluster.state()))
     };
     let summary = run(&binary, "up --no-examples --only store,apiserver,console")?;
-    let text = run(&binary, "status")?;
-    let report: Value = serde_json::from_str(&run(&binary, "status -o json")?)?;
+    // On a busy machine a process can miss one probe, and `status` then fails.
+    let status = |binary: &std::path::Path, line: &str| poll::until(line, poll::TIMEOUT, || run(binary, line));
+    let text = status(&binary, "status")?;
+    let report: Value = serde_json::from_str(&status(&binary, "status -o json")?)?;
 
     assert_eq!(report["version"]["number"], env!("CARGO_PKG_VERSION"));
     let commit = report["version"]["commit"].as_str().unwrap_or("unknown commit");
@@ -45,6 +47,6 @@ fn the_version_and_the_consoles_address_are_reported() -> anyhow::Result<()> {
     assert_eq!(report["warnings"], json!([]));
     let copy = cluster.state().with_file_name("trireme");
     fs::copy(&binary, &copy)?;
-    assert!(run(&copy, "status")?.contains("the agent runs another binary"));
+    assert!(status(&copy, "status")?.contains("the agent runs another binary"));
     Ok(())
 }

@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use trireme_testkit::{Cluster, poll};
+use trireme_testkit::poll;
 
-use crate::support::{LONG_TIMEOUT, without_add_ons};
+use crate::{shared_cluster::Namespace, support::LONG_TIMEOUT};
 
 const PROJECTED: &str = "---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: conf}, data: {a: one}}
@@ -32,10 +32,10 @@ spec:
 
 #[test]
 fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<()> {
-    let cluster = Cluster::up(without_add_ons(""))?;
-    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
+    let namespace = Namespace::create("nested-volumes")?;
+    let kubectl = |args: &str| namespace.kubectl(args)?.ok();
     let files = || kubectl("exec app -- /echo cat /etc/app/conf.d/a /etc/app/one.ini /etc/app/conf.d/info/cores");
-    cluster.apply(PROJECTED)?;
+    namespace.apply(PROJECTED)?;
     kubectl("wait pod/app --for=condition=Ready --timeout=120s")?;
     assert_eq!(files()?, "oneone2");
     assert!(kubectl("exec app -- /echo env")?.lines().any(|line| line == "CORES=2"));
@@ -51,7 +51,7 @@ fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<(
     })?;
 
     kubectl("delete configmap conf")?;
-    cluster.kubectl("exec app -- /echo get 127.0.0.1:8080/exit")?;
+    namespace.kubectl("exec app -- /echo get 127.0.0.1:8080/exit")?;
     kubectl("wait pod/app --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=120s")?;
     assert_eq!(poll::until("the restart", LONG_TIMEOUT, files)?, "twotwo2");
     kubectl("delete pod app --timeout=120s").map(drop)
@@ -97,10 +97,10 @@ fn sample(metrics: &str, name: &str, label: &str) -> anyhow::Result<f64> {
 #[test]
 fn a_local_volume_reports_metrics_and_retains_its_data() -> anyhow::Result<()> {
     let disk = tempfile::tempdir()?;
-    let cluster = Cluster::up(without_add_ons(""))?;
-    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
+    let namespace = Namespace::create("local-volume")?;
+    let kubectl = |args: &str| namespace.kubectl(args)?.ok();
     let kubelet = |path: &str| kubectl(&format!("get --raw /api/v1/nodes/node-1/proxy/{path}"));
-    cluster.apply(&LOCAL.replace("DIRECTORY", &disk.path().to_string_lossy()))?;
+    namespace.apply(&LOCAL.replace("DIRECTORY", &disk.path().to_string_lossy()))?;
     kubectl("wait pod/db --for=condition=Ready --timeout=120s")?;
     kubectl("exec db -- /echo write /data/rows 42")?;
 
@@ -113,7 +113,9 @@ fn a_local_volume_reports_metrics_and_retains_its_data() -> anyhow::Result<()> {
     let cadvisor = kubelet("metrics/cadvisor")?;
     assert_eq!(sample(&cadvisor, "container_spec_memory_limit_bytes", r#"container="db""#)?, f64::from(64 << 20));
     assert!(sample(&cadvisor, "container_network_receive_bytes_total", db_label)? > 0.0);
-    assert!(sample(&kubelet("metrics/probes")?, "prober_probe_total", r#"result="successful""#)? >= 1.0);
+    let probes = kubelet("metrics/probes")?;
+    let own_probes = String::from_iter(probes.split_inclusive('\n').filter(|line| line.contains(db_label)));
+    assert!(sample(&own_probes, "prober_probe_total", r#"result="successful""#)? >= 1.0);
     let capacity = || sample(&kubelet("metrics")?, "kubelet_volume_stats_capacity_bytes", r#"claim="data""#);
     assert!(poll::until("volume stats", LONG_TIMEOUT, capacity)? > 0.0);
 

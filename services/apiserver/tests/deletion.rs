@@ -6,8 +6,8 @@ use crate::harness::Cluster;
 
 #[tokio::test]
 async fn finalizer_blocks_deletion_until_removed() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("finalizer-blocks").await;
     let path = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x", "finalizers": ["example.com/f"]}})).await;
     let patched = cluster.merge_patch(&path, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
@@ -25,8 +25,8 @@ async fn finalizer_blocks_deletion_until_removed() {
 
 #[tokio::test]
 async fn honors_preconditions_and_propagation_policy() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("preconditions-propagation").await;
     let path = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let wrong_uid = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
@@ -42,10 +42,10 @@ async fn honors_preconditions_and_propagation_policy() {
 
 #[tokio::test]
 async fn scheduled_pod_gets_a_grace_period() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
-    let pods = "/api/v1/namespaces/a/pods";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("scheduled-gets").await;
+    cluster.post("/api/v1/namespaces/scheduled-gets/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let pods = "/api/v1/namespaces/scheduled-gets/pods";
     let pod =
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "nodeName": "n1"}});
     let created = cluster.post(pods, &pod).await;
@@ -63,22 +63,22 @@ async fn scheduled_pod_gets_a_grace_period() {
 
 #[tokio::test]
 async fn namespace_is_removed_after_its_finalizers() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
-    let terminating = cluster.delete("/api/v1/namespaces/a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("namespace-removed").await;
+    let terminating = cluster.delete("/api/v1/namespaces/namespace-removed").await;
     assert_eq!(terminating.json()["status"]["phase"], "Terminating", "{}", terminating.text);
     let rejected = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     assert_eq!(rejected.status, 403, "{}", rejected.text);
-    let mut namespace = cluster.get("/api/v1/namespaces/a").await.json();
+    let mut namespace = cluster.get("/api/v1/namespaces/namespace-removed").await.json();
     namespace["spec"]["finalizers"] = json!([]);
-    assert_eq!(cluster.put("/api/v1/namespaces/a/finalize", &namespace).await.status, 200);
-    assert_eq!(cluster.get("/api/v1/namespaces/a").await.status, 404);
+    assert_eq!(cluster.put("/api/v1/namespaces/namespace-removed/finalize", &namespace).await.status, 200);
+    assert_eq!(cluster.get("/api/v1/namespaces/namespace-removed").await.status, 404);
 }
 
 #[tokio::test]
 async fn delete_collection_honors_selectors() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("delete-collection").await;
     for (name, tier) in [("x", "front"), ("y", "back"), ("z", "front")] {
         cluster.post(&maps, &json!({"metadata": {"name": name, "labels": {"tier": tier}}})).await;
     }
@@ -114,9 +114,9 @@ async fn delete_collection_runs_concurrently() {
 
 #[tokio::test]
 async fn deleting_a_job_warns_about_its_pods() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let jobs = "/apis/batch/v1/namespaces/a/jobs";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("deleting-warns").await;
+    let jobs = "/apis/batch/v1/namespaces/deleting-warns/jobs";
     let warning = "299 - \"child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
                    remove them or set propagationPolicy=Orphan to suppress this warning\"";
     assert_eq!(cluster.delete(&format!("{jobs}/none")).await.headers["warning"], warning);
@@ -127,10 +127,10 @@ async fn deleting_a_job_warns_about_its_pods() {
 /// As upstream's `Store.Delete`, which updates a graceful kind before it removes it.
 #[tokio::test]
 async fn pod_without_grace_is_marked_before_removal() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
-    let pods = "/api/v1/namespaces/a/pods";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("without-grace").await;
+    cluster.post("/api/v1/namespaces/without-grace/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let pods = "/api/v1/namespaces/without-grace/pods";
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let version = cluster.post(pods, &pod).await.version();
     let mut events = cluster.watch(&format!("{pods}?watch=1&resourceVersion={version}")).await;

@@ -1,8 +1,8 @@
-//! A store and an API server for each test, and a small HTTP client.
+//! A store and an API server for one test or several, and a small HTTP client.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -21,8 +21,10 @@ use trireme_testkit::{kubectl, poll, ports};
 
 use crate::discard::DiscardAfterClose;
 
-/// The timeout for any operation.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// Ends a test that hangs. It measures nothing, so it allows for a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// For a wait that must not be ended by the API server's default request timeout of a minute.
+const BEFORE_DEFAULT_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// A store and an API server, both of which are stopped on drop.
 pub(crate) struct Cluster {
@@ -59,6 +61,22 @@ impl Cluster {
     /// Starts both and waits until the API server is ready.
     pub(crate) async fn start() -> Self {
         Self::start_with(&[]).await
+    }
+
+    /// A cluster for all tests that call this at the same time. Each must keep to a namespace of its own name.
+    ///
+    /// `cargo xtask test` runs their modules in one process; see `xtask/src/test/together.rs`.
+    pub(crate) async fn shared() -> Arc<Self> {
+        // The last test that holds the cluster stops it. Nothing would drop a strong reference in a static.
+        static CURRENT: tokio::sync::Mutex<Weak<Cluster>> = tokio::sync::Mutex::const_new(Weak::new());
+
+        let mut current = CURRENT.lock().await;
+        if let Some(cluster) = current.upgrade() {
+            return cluster;
+        }
+        let cluster = Arc::new(Self::start().await);
+        *current = Arc::downgrade(&cluster);
+        cluster
     }
 
     /// Like `start`, with extra flags for the API server.
@@ -302,7 +320,7 @@ impl Cluster {
         tls.write_all(head.as_bytes()).await.unwrap();
         let mut response = Vec::new();
         // It does not matter here whether the connection closes cleanly.
-        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut response))
+        let _ = tokio::time::timeout(BEFORE_DEFAULT_TIMEOUT, tls.read_to_end(&mut response))
             .await
             .expect("the server did not close the connection");
         String::from_utf8_lossy(&response).into_owned()

@@ -13,8 +13,8 @@ fn names(list: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn pages_share_one_snapshot() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("pages-share").await;
     for name in ["a", "b", "c", "d", "e"] {
         cluster.post(&maps, &json!({"metadata": {"name": name}})).await;
     }
@@ -40,8 +40,8 @@ async fn pages_share_one_snapshot() {
 
 #[tokio::test]
 async fn long_list_is_complete_in_every_encoding() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("long-list").await;
     for name in ["a", "b", "c"] {
         let map = json!({"metadata": {"name": name}, "data": {"k": name.repeat(100_000)}});
         assert_eq!(cluster.post(&maps, &map).await.status, 201);
@@ -73,8 +73,8 @@ async fn long_list_is_complete_in_every_encoding() {
 
 #[tokio::test]
 async fn honors_resource_versions() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("resource-versions").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
     let version = created.version();
@@ -90,12 +90,14 @@ async fn honors_resource_versions() {
 
 #[tokio::test]
 async fn field_selectors_accept_only_known_fields() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("field-selectors").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
-    let selected =
-        cluster.get("/api/v1/configmaps?fieldSelector=metadata.name%3Dx,metadata.namespace%3Da").await.json();
+    let selected = cluster
+        .get("/api/v1/configmaps?fieldSelector=metadata.name%3Dx,metadata.namespace%3Dfield-selectors")
+        .await
+        .json();
     assert_eq!(names(&selected), ["x"]);
     let rejected = cluster.get(&format!("{maps}?fieldSelector=data.n%3Dc1")).await;
     assert_eq!(rejected.status, 400);
@@ -104,8 +106,8 @@ async fn field_selectors_accept_only_known_fields() {
 
 #[tokio::test]
 async fn serves_tables_metadata_and_yaml() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("tables-metadata").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
     let accept = |media_type: &'static str| [("accept", media_type)];
     let table =

@@ -6,13 +6,13 @@ use crate::harness::Cluster;
 
 #[tokio::test]
 async fn creates_reads_updates_and_deletes_an_object() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("creates-reads").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let object = created.json();
     assert_eq!(object["kind"], "ConfigMap");
-    assert_eq!(object["metadata"]["namespace"], "a");
+    assert_eq!(object["metadata"]["namespace"], "creates-reads");
     assert!(!object["metadata"]["uid"].as_str().unwrap().is_empty());
     assert!(created.headers.contains_key("audit-id"));
     assert!(created.headers.contains_key("traceparent"));
@@ -45,8 +45,8 @@ async fn creates_reads_updates_and_deletes_an_object() {
 
 #[tokio::test]
 async fn names_are_generated_and_dry_runs_write_nothing() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("names-generated").await;
     let created = cluster.post(&maps, &json!({"metadata": {"generateName": "pre-"}})).await;
     assert!(created.json()["metadata"]["name"].as_str().unwrap().starts_with("pre-"));
     let dry_run = cluster.post(&format!("{maps}?dryRun=All"), &json!({"metadata": {"name": "dry"}})).await;
@@ -70,8 +70,8 @@ async fn a_health_check_port_cannot_be_a_node_port_of_the_same_service() {
 
 #[tokio::test]
 async fn supports_all_three_patch_types() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    cluster.namespace("three-patch").await;
     let web = json!({
         "metadata": {"name": "web"},
         "spec": {
@@ -82,7 +82,7 @@ async fn supports_all_three_patch_types() {
             },
         },
     });
-    let deployments = "/apis/apps/v1/namespaces/a/deployments";
+    let deployments = "/apis/apps/v1/namespaces/three-patch/deployments";
     let created = cluster.post(deployments, &web).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(created.json()["metadata"]["generation"], 1);
@@ -114,15 +114,17 @@ async fn supports_all_three_patch_types() {
 
 #[tokio::test]
 async fn secrets_are_encrypted_in_the_store() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let secrets = "/api/v1/namespaces/a/secrets";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("secrets-encrypted").await;
+    let secrets = "/api/v1/namespaces/secrets-encrypted/secrets";
     let created =
         cluster.post(secrets, &json!({"metadata": {"name": "s"}, "stringData": {"password": "hunter2"}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(cluster.get(&format!("{secrets}/s")).await.json()["data"]["password"], "aHVudGVyMg==");
-    let request =
-        trireme_proto::etcdserverpb::RangeRequest { key: "/registry/secrets/a/s".into(), ..Default::default() };
+    let request = trireme_proto::etcdserverpb::RangeRequest {
+        key: "/registry/secrets/secrets-encrypted/s".into(),
+        ..Default::default()
+    };
     let stored = cluster.store_client().await.range(request).await.unwrap().into_inner().kvs.remove(0);
     assert!(stored.value.starts_with(b"k8s:enc:aesgcm:v1:key1:"));
     assert!(!stored.value.windows(8).any(|window| window == b"aHVudGVy"));
@@ -130,11 +132,13 @@ async fn secrets_are_encrypted_in_the_store() {
 
 #[tokio::test]
 async fn keys_and_values_match_upstream() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("keys-values").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
-    let request =
-        trireme_proto::etcdserverpb::RangeRequest { key: "/registry/configmaps/a/x".into(), ..Default::default() };
+    let request = trireme_proto::etcdserverpb::RangeRequest {
+        key: "/registry/configmaps/keys-values/x".into(),
+        ..Default::default()
+    };
     let stored = cluster.store_client().await.range(request).await.unwrap().into_inner().kvs.remove(0);
     assert_eq!(stored.mod_revision.to_string(), created.version());
     let value: serde_json::Value = serde_json::from_slice(&stored.value).unwrap();
@@ -149,9 +153,9 @@ async fn keys_and_values_match_upstream() {
 /// As in Kubernetes 1.37.2 for Pods: the creator does not become a manager of the quota's status.
 #[tokio::test]
 async fn api_server_manages_quota_usage_fields() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
-    let quotas = "/api/v1/namespaces/a/resourcequotas";
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("server-manages").await;
+    let quotas = "/api/v1/namespaces/server-manages/resourcequotas";
     let created =
         cluster.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"configmaps": "2"}}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
@@ -180,9 +184,9 @@ async fn api_server_manages_quota_usage_fields() {
 /// Kubernetes 1.37.2 distinguishes an empty list from nil only during validation.
 #[tokio::test]
 async fn empty_lists_are_validated_but_not_stored() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let templates = "/apis/resource.k8s.io/v1/namespaces/a/resourceclaimtemplates";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("empty-lists").await;
+    let templates = "/apis/resource.k8s.io/v1/namespaces/empty-lists/resourceclaimtemplates";
     let requests = json!([{"name": "r", "exactly": {"deviceClassName": "g-dc"}}]);
     let template = json!({"metadata": {"name": "web"}, "spec": {"spec": {"devices": {"requests": requests}}}});
     let created = cluster.post(templates, &template).await;
@@ -195,7 +199,7 @@ async fn empty_lists_are_validated_but_not_stored() {
 
     let backend = json!({"service": {"name": "s", "port": {"number": 80}}});
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": [], "defaultBackend": backend}});
-    let created = cluster.post("/apis/networking.k8s.io/v1/namespaces/a/ingresses", &ingress).await;
+    let created = cluster.post("/apis/networking.k8s.io/v1/namespaces/empty-lists/ingresses", &ingress).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert!(!created.text.contains("rules"), "{}", created.text);
 }
@@ -203,9 +207,9 @@ async fn empty_lists_are_validated_but_not_stored() {
 /// Kubernetes 1.37.2 stores the data's raw text, which a patch re-encodes.
 #[tokio::test]
 async fn controller_revision_data_is_stored_verbatim() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let revisions = "/apis/apps/v1/namespaces/a/controllerrevisions";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("controller-revision").await;
+    let revisions = "/apis/apps/v1/namespaces/controller-revision/controllerrevisions";
     let revision = |name: &str, data: &str| {
         format!("{{\"metadata\": {{\"name\": \"{name}\"}}, \"revision\": 1, \"data\": {data}}}")
     };
@@ -229,8 +233,8 @@ async fn controller_revision_data_is_stored_verbatim() {
 
 #[tokio::test]
 async fn oversized_object_is_stored_without_managed_fields() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("oversized-object").await;
     let data: serde_json::Value = (0..4000).map(|n| (format!("{n:0>220}"), "")).collect();
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": data});
     let content_type = [("content-type", "application/apply-patch+yaml")];
@@ -242,13 +246,13 @@ async fn oversized_object_is_stored_without_managed_fields() {
 
 #[tokio::test]
 async fn the_pods_of_one_template_are_each_admitted_and_validated() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let cluster = Cluster::shared().await;
+    cluster.namespace("pods-template").await;
+    cluster.post("/api/v1/namespaces/pods-template/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let create = async |name: &str| {
         let metadata = json!({"generateName": "p-", "name": name, "labels": {"app": "p"}});
         let pod = json!({"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-        cluster.post("/api/v1/namespaces/a/pods?fieldManager=m", &pod).await
+        cluster.post("/api/v1/namespaces/pods-template/pods?fieldManager=m", &pod).await
     };
     let first = create("p-0").await.json();
     for name in (1..10).map(|number| format!("p-{number}")) {

@@ -136,9 +136,10 @@ async fn replacing_a_number_with_a_map_conflicts() {
 
 #[tokio::test]
 async fn built_in_field_ownership_spans_versions() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let [v1, v2] = ["v1", "v2"].map(|v| format!("/apis/autoscaling/{v}/namespaces/a/horizontalpodautoscalers/h"));
+    let cluster = Cluster::shared().await;
+    cluster.namespace("built-field").await;
+    let [v1, v2] =
+        ["v1", "v2"].map(|v| format!("/apis/autoscaling/{v}/namespaces/built-field/horizontalpodautoscalers/h"));
     let hpa = |version: &str, mut spec: Value| {
         spec["scaleTargetRef"] = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
         let api_version = format!("autoscaling/{version}");
@@ -179,8 +180,8 @@ async fn oldest_updaters_are_merged_per_version() {
 
 #[tokio::test]
 async fn null_removes_only_the_managers_own_keys() {
-    let cluster = Cluster::start().await;
-    let path = cluster.namespace("a").await + "/c";
+    let cluster = Cluster::shared().await;
+    let path = cluster.namespace("null-removes").await + "/c";
     apply_ok(&cluster, &path, "one", &config_map(json!({"a": "1"}))).await;
     apply_ok(&cluster, &path, "other", &config_map(json!({"b": "1"}))).await;
     assert_eq!(apply_ok(&cluster, &path, "other", &config_map(Value::Null)).await["data"], json!({"a": "1"}));
@@ -188,8 +189,8 @@ async fn null_removes_only_the_managers_own_keys() {
 
 #[tokio::test]
 async fn managers_are_cleared_by_an_empty_list_or_entry() {
-    let cluster = Cluster::start().await;
-    let (path, config) = (cluster.namespace("a").await + "/c", config_map(json!({"a": "1"})));
+    let cluster = Cluster::shared().await;
+    let (path, config) = (cluster.namespace("managers-cleared").await + "/c", config_map(json!({"a": "1"})));
     for empty in [json!([]), json!([{}])] {
         let mut cleared = config.clone();
         cleared["metadata"]["managedFields"] = empty;
@@ -204,9 +205,9 @@ async fn managers_are_cleared_by_an_empty_list_or_entry() {
 
 #[tokio::test]
 async fn untrackable_update_preserves_managers() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let path = "/api/v1/namespaces/a/serviceaccounts/s";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("untrackable-update").await;
+    let path = "/api/v1/namespaces/untrackable-update/serviceaccounts/s";
     let account =
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "s", "labels": {"a": "b"}}});
     apply_ok(&cluster, path, "one", &account).await;
@@ -216,8 +217,8 @@ async fn untrackable_update_preserves_managers() {
 #[tokio::test]
 async fn kubectl_has_no_conflicts_with_its_own_client_side_apply() {
     const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("kubectl-conflicts").await;
     let (path, mut first) = (format!("{maps}/c"), config_map(json!({"a": "1", "b": "1"})));
     first["metadata"]["annotations"] = json!({LAST_APPLIED: first.to_string()});
     cluster.post(&format!("{maps}?fieldManager=kubectl-client-side-apply"), &first).await;
@@ -232,10 +233,12 @@ async fn kubectl_has_no_conflicts_with_its_own_client_side_apply() {
 
 #[tokio::test]
 async fn subresources_support_apply_and_dry_run() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
-    let path = "/api/v1/namespaces/a/pods/p";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("subresources-support").await;
+    cluster
+        .post("/api/v1/namespaces/subresources-support/serviceaccounts", &json!({"metadata": {"name": "default"}}))
+        .await;
+    let path = "/api/v1/namespaces/subresources-support/pods/p";
     let pod = |field: &str, value| json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, field: value});
     let spec_with_cpu =
         |cpu| json!({"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}]});

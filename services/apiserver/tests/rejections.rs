@@ -8,8 +8,8 @@ const MERGE: [(&str, &str); 1] = [("content-type", "application/merge-patch+json
 
 #[tokio::test]
 async fn invalid_delete_options_delete_nothing() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("invalid-delete").await;
     let labels = json!({"k": "v"});
     cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": labels}})).await;
     let field = |found: &str, field: &str, ty: &str| {
@@ -51,9 +51,9 @@ async fn invalid_delete_options_delete_nothing() {
 
 #[tokio::test]
 async fn scale_must_name_its_object() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let deployments = "/apis/apps/v1/namespaces/a/deployments";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("scale-must").await;
+    let deployments = "/apis/apps/v1/namespaces/scale-must/deployments";
     let template = json!({
         "metadata": {"labels": {"q": "b"}},
         "spec": {"containers": [{"name": "c", "image": "i"}]},
@@ -96,7 +96,7 @@ async fn body_is_read_only_after_authentication_and_with_a_timeout() {
 
 #[tokio::test]
 async fn openapi_etag_is_independent_of_compression() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::shared().await;
     for path in ["/openapi/v2", "/openapi/v3/apis/apps/v1"] {
         let uncompressed = cluster.get(path).await;
         assert_eq!(uncompressed.status, 200, "{}", uncompressed.text);
@@ -111,10 +111,10 @@ async fn openapi_etag_is_independent_of_compression() {
 
 #[tokio::test]
 async fn binding_needs_a_valid_node_name() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    cluster.namespace("binding-valid").await;
     let body = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "A_B"}});
-    let rejected = cluster.post("/api/v1/namespaces/a/pods/p/binding", &body).await;
+    let rejected = cluster.post("/api/v1/namespaces/binding-valid/pods/p/binding", &body).await;
     assert_eq!(rejected.status, 500, "{}", rejected.text);
     let expected = "target.name: Invalid value: \"A_B\": a lowercase RFC 1123 subdomain must consist of";
     assert!(rejected.message().starts_with(expected), "{}", rejected.text);
@@ -122,21 +122,21 @@ async fn binding_needs_a_valid_node_name() {
 
 #[tokio::test]
 async fn namespace_rejects_invalid_finalizers() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let body = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["bad fin"]}});
-    let rejected = cluster.put("/api/v1/namespaces/a/finalize", &body).await;
+    let cluster = Cluster::shared().await;
+    cluster.namespace("namespace-invalid").await;
+    let body = json!({"metadata": {"name": "namespace-invalid"}, "spec": {"finalizers": ["bad fin"]}});
+    let rejected = cluster.put("/api/v1/namespaces/namespace-invalid/finalize", &body).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (422, "Invalid"), "{}", rejected.text);
     let expected = "spec.finalizers[0]: Invalid value: \"bad fin\": name part must consist of";
     assert!(rejected.message().contains(expected), "{}", rejected.text);
-    let retained = cluster.get("/api/v1/namespaces/a").await.json();
+    let retained = cluster.get("/api/v1/namespaces/namespace-invalid").await.json();
     assert_eq!(retained["spec"]["finalizers"], json!(["kubernetes"]));
 }
 
 #[tokio::test]
 async fn rejects_invalid_patches() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("invalid-patches").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let path = format!("{maps}/x");
     for content_type in ["json-patch", "merge-patch", "strategic-merge-patch"] {
@@ -156,8 +156,8 @@ async fn rejects_invalid_patches() {
 
 #[tokio::test]
 async fn resource_version_must_be_a_number() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("resource-version").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let parse_error = "strconv.ParseUint: parsing \"abc\": invalid syntax";
     let invalid = format!("resourceVersion: Invalid value: \"abc\": {parse_error}");
@@ -178,7 +178,7 @@ async fn resource_version_must_be_a_number() {
 
 #[tokio::test]
 async fn bearer_token_follows_exactly_one_space() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::shared().await;
     let token = std::fs::read_to_string(cluster.pki_path("tokens.csv")).unwrap();
     let token = token.split(',').next().unwrap().trim().to_owned();
     let status_with = async |authorization: String| {
@@ -191,8 +191,8 @@ async fn bearer_token_follows_exactly_one_space() {
 
 #[tokio::test]
 async fn rejects_a_mismatched_strategic_patch() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("mismatched-strategic").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "v"}})).await;
     for (patch, rendered, reason) in [
         (json!({"data": 5}), "map[data:5]", "cannot restore map from int64"),
@@ -213,9 +213,9 @@ async fn rejects_a_mismatched_strategic_patch() {
 
 #[tokio::test]
 async fn create_needs_a_namespace_and_no_resource_version() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
-    let object = json!({"metadata": {"name": "x", "namespace": "a"}});
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("create-namespace").await;
+    let object = json!({"metadata": {"name": "x", "namespace": "create-namespace"}});
     let no_namespace = cluster.post("/api/v1/configmaps", &object).await;
     assert_eq!(
         (no_namespace.status, no_namespace.reason().as_str()),
@@ -236,10 +236,10 @@ async fn create_needs_a_namespace_and_no_resource_version() {
 
 #[tokio::test]
 async fn logs_and_proxies_report_missing_backends() {
-    let cluster = Cluster::start().await;
-    cluster.namespace("a").await;
-    let pods = "/api/v1/namespaces/a/pods";
-    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let cluster = Cluster::shared().await;
+    cluster.namespace("logs-proxies").await;
+    let pods = "/api/v1/namespaces/logs-proxies/pods";
+    cluster.post("/api/v1/namespaces/logs-proxies/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     for (name, node) in [("u", None), ("s", Some("nowhere"))] {
         let spec = json!({"containers": [{"name": "c", "image": "i"}], "nodeName": node});
         let created = cluster.post(pods, &json!({"metadata": {"name": name}, "spec": spec})).await;
@@ -252,7 +252,7 @@ async fn logs_and_proxies_report_missing_backends() {
         ("https:x:a", 503, "no endpoints available for service \"x\""),
         ("x:80", 404, "services \"x\" not found"),
     ] {
-        let rejected = cluster.get(&format!("/api/v1/namespaces/a/services/{service}/proxy/")).await;
+        let rejected = cluster.get(&format!("/api/v1/namespaces/logs-proxies/services/{service}/proxy/")).await;
         assert_eq!((rejected.status, rejected.message().as_str()), (code, expected), "{}", rejected.text);
     }
     let upgrade =
@@ -284,8 +284,8 @@ async fn logs_and_proxies_report_missing_backends() {
 
 #[tokio::test]
 async fn timeout_is_a_go_duration() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("timeout-duration").await;
     for (text, reason) in [("abc", "time: invalid duration \"abc\""), ("5", "time: missing unit in duration \"5\"")] {
         let rejected = cluster.get(&format!("{maps}?timeout={text}")).await;
         let expected = format!("invalid timeout specified in the request URL - {reason}");

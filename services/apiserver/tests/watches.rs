@@ -10,8 +10,8 @@ fn change(kind: &str, name: &str) -> (String, String) {
 
 #[tokio::test]
 async fn watch_reports_objects_entering_and_leaving_its_selection() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("watch-reports").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
     let path = format!("{maps}?watch=1&resourceVersion={}&labelSelector=tier%3Dfront", created.version());
     let mut watch = cluster.watch(&path).await;
@@ -36,8 +36,8 @@ async fn watch_reports_objects_entering_and_leaving_its_selection() {
 
 #[tokio::test]
 async fn initial_events_end_with_a_bookmark() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("initial-events").await;
     for name in ["x", "y"] {
         cluster.post(&maps, &json!({"metadata": {"name": name}})).await;
     }
@@ -89,8 +89,8 @@ async fn watch_resumes_after_a_server_crash() {
 
 #[tokio::test]
 async fn zero_and_huge_timeouts_keep_the_watch_open() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("zero-huge").await;
     let mut zero_timeout = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;
     let mut max_timeout = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds={}", i64::MAX)).await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
@@ -100,8 +100,8 @@ async fn zero_and_huge_timeouts_keep_the_watch_open() {
 
 #[tokio::test]
 async fn table_watch_marks_the_end_of_initial_events() {
-    let cluster = Cluster::start().await;
-    let maps = cluster.namespace("a").await;
+    let cluster = Cluster::shared().await;
+    let maps = cluster.namespace("table-watch").await;
     let query = "watch=1&timeoutSeconds=1&allowWatchBookmarks=1&sendInitialEvents=1&resourceVersionMatch=NotOlderThan";
     let table = [("accept", "application/json;as=Table;g=meta.k8s.io;v=v1")];
     let bookmark = cluster.send("GET", &format!("{maps}?{query}"), &table, "").await.json();

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use trireme_service::actor::Address;
 
 const OLD_TIMESTAMP: &str = "2026-01-01T00:00:00Z";
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request from the kubelet.
 #[derive(Debug, PartialEq)]

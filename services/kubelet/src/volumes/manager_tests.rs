@@ -145,7 +145,7 @@ async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), poll).await.unwrap_or_else(|_| panic!("timed out: {description}"));
+    tokio::time::timeout(Duration::from_secs(120), poll).await.unwrap_or_else(|_| panic!("timed out: {description}"));
 }
 
 /// Waits until all the Pod's volumes are usable.
@@ -218,7 +218,7 @@ async fn volumes_succeed_or_fail_independently() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), empty_dir_mounted).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(120), empty_dir_mounted).await.unwrap();
 
     // The retry needs no further request, and notifies the worker.
     fixture.api.notified.lock().clear();
