@@ -20,14 +20,9 @@ jobs:
       matrix:
         include:
           - { name: lint, suites: "lint,python,web,workflows,docs" }
-          - { name: core, suites: "unit,simulations,golden,situations" }
-          - { name: nodes, suites: "system,cgroup-v2,e2e-main", root: true }
+          - { name: core, suites: "unit,golden,situations" }
+          - { name: nodes, suites: "system,cgroup-v2,faults,e2e-main", root: true }
           - { name: main use, suites: compose-main, root: true }
-          # These end before the build unless their inputs have changed. The weekly workflow always runs them.
-          - { name: e2e, suites: e2e, root: true }
-          - { name: compose, suites: compose, root: true }
-          - { name: storage, suites: "faults,s3", root: true }
-          - { name: conformance, suites: "conformance,conformance-pods", root: true }
     env:
       SUITES: ${{ matrix.suites }}
     steps:
@@ -37,7 +32,7 @@ jobs:
       - uses: ./.github/actions/prepare
       - uses: Swatinem/rust-cache@v2
         with:
-          # Every job but lint builds the same dependencies, and one that ends early would save none of them.
+          # Every job but lint builds the same dependencies.
           shared-key: ${{ matrix.name == 'lint' && 'lint' || 'build' }}
           save-if: ${{ !matrix.root }}
       - uses: actions/cache@v4
@@ -52,7 +47,7 @@ jobs:
         if: matrix.root
         run: |
           mkdir -p ~/.cache/trireme/tools
-          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --no-skips --changed --only "$SUITES"
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --no-skips --only "$SUITES"
           sudo chown -R "$USER" target ~/.cargo ~/.cache/trireme/tools
       # The action that users run, as docs/guides/operators.md shows it.
       - uses: ./.github/actions/cluster

@@ -21,10 +21,11 @@ jobs:
           - { name: up on a bare machine, arguments: e2e --run-ignored only bare }
           - { name: Dockerfile in 4 GB, arguments: dockerfile --memory 4096 --cpus 8 }
           - { name: installation, arguments: install-test }
+          - { name: simulations, arguments: test --no-skips --only simulations }
           - { name: e2e, arguments: test --no-skips --only e2e }
           - { name: compose, arguments: test --no-skips --only compose }
           - { name: kind, arguments: kind test }
-          - { name: storage and conformance, arguments: "test --no-skips --only faults,s3,conformance,conformance-pods" }
+          - { name: storage and conformance, arguments: "test --no-skips --only s3,conformance,conformance-pods" }
           - { name: slow 1, arguments: slow --partition 1/4 }
           - { name: slow 2, arguments: slow --partition 2/4 }
           - { name: slow 3, arguments: slow --partition 3/4 }

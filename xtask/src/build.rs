@@ -61,14 +61,25 @@ pub(crate) fn select_tested_binaries(directory: PathBuf) -> anyhow::Result<()> {
 
 /// Builds all targets that the tests run, including the tests themselves.
 pub(crate) fn all_targets() -> anyhow::Result<()> {
-    tests(true).map(drop)
+    tests(Tests::All).map(drop)
 }
 
-/// Builds the binaries and the tests, with or without the end-to-end and Compose tests. Returns cargo's JSON messages.
-pub(crate) fn tests(with_clusters: bool) -> anyhow::Result<String> {
+/// Which tests to compile.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tests {
+    /// Not the load tests, nor those of whole clusters. They are behind their packages' default features.
+    Core,
+    All,
+}
+
+/// Builds the binaries and the tests. Returns cargo's JSON messages.
+pub(crate) fn tests(tests: Tests) -> anyhow::Result<String> {
     let mut cargo = workspace_build(Profile::Dev)?;
     cargo.args(["--bins", "--tests", "--message-format=json-render-diagnostics"]);
-    output(cargo.args((!with_clusters).then_some("--no-default-features")))
+    if tests == Tests::Core {
+        cargo.arg("--no-default-features");
+    }
+    output(&mut cargo)
 }
 
 /// Builds every service and the `trireme` command.

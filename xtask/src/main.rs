@@ -122,7 +122,7 @@ enum Command {
     Golden(golden::Options),
     /// Run the Kubernetes conformance tests; fail if one that is listed as passing fails.
     Conformance(conformance::Options),
-    /// Run the conformance, extended, NetworkPolicy, fault and slow tests on one release build; resumable (root, Go).
+    /// Run every test that CI leaves out, on one release build; resumable (root, Go).
     Verify(verify::Options),
     /// Benchmark the release build (root); `bench --help` lists the benchmarks.
     #[command(disable_help_flag = true, visible_alias = "figures")]

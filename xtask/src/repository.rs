@@ -106,16 +106,22 @@ fn the_traefik_example_is_a_copy_of_the_add_on() {
 }
 
 #[test]
-fn the_github_workflow_runs_every_suite() {
-    let options = test::Options::augment_args(clap::Command::new("test"));
-    let only = options.get_arguments().find(|argument| argument.get_id() == "only").unwrap().get_possible_values();
-    // The files that `upstream` compares with are not in the repository.
-    let suites = BTreeSet::from_iter(only.iter().map(|suite| suite.get_name()).filter(|name| *name != "upstream"));
+fn the_github_workflows_run_every_suite() {
     let workflow = read(".github/workflows/ci.yml");
     let lists = workflow.lines().filter_map(|line| line.split_once(", suites: ")?.1.split(' ').next());
     let names = lists.flat_map(|list| list.split([',', '"'])).filter(|name| !name.is_empty());
-    assert_eq!(BTreeSet::from_iter(names.chain(["slow"])), suites);
+    // The files that `upstream` compares with are not in the repository.
+    let on_every_change = BTreeSet::from_iter(names.chain(["upstream"]).map(str::to_owned));
+    assert_eq!(on_every_change, BTreeSet::from_iter(test::ci_suites()));
+
     let weekly = read(".github/workflows/weekly.yml");
+    let lists = weekly.lines().filter_map(|line| line.split_once("--no-skips --only ")?.1.split([' ', '"']).next());
+    let mut covered = on_every_change;
+    covered.extend(lists.flat_map(|list| list.split(',')).chain(["slow"]).map(str::to_owned));
+    let options = test::Options::augment_args(clap::Command::new("test"));
+    let suites = options.get_arguments().find(|argument| argument.get_id() == "only").unwrap().get_possible_values();
+    assert_eq!(covered, BTreeSet::from_iter(suites.iter().map(|suite| suite.get_name().to_owned())));
+
     let count = weekly.matches("slow --partition ").count();
     assert!(count > 0 && (1..=count).all(|n| weekly.contains(&format!("slow --partition {n}/{count} "))));
     assert!(weekly.contains("fetch-depth: 0"), "the slow suite builds the previous release");

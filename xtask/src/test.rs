@@ -1,22 +1,23 @@
 //! `cargo xtask test`: schedules the suites and prints a summary.
 
+mod binaries;
+mod budgets;
 mod cgroup;
-mod modules;
+mod e2e_list;
 mod nextest;
-mod record;
 mod selection;
 pub(crate) mod slow;
-mod slowest;
 mod suite;
 mod summary;
+mod tally;
+mod together;
 mod unit;
 
 use std::{
-    collections::BTreeMap,
     iter,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
-    time::SystemTime,
+    time::Instant,
 };
 
 use anyhow::anyhow;
@@ -24,13 +25,13 @@ use clap::ValueEnum as _;
 
 pub(crate) use self::selection::Options;
 use self::{
-    record::{Pass, Record},
+    budgets::Budgets,
     suite::Suite,
     summary::{Outcome, Row},
 };
 use crate::{
-    build, images, netns, paths,
-    run::{join, run},
+    build, images, netns,
+    run::join,
     setup::{self, requirements},
     tools,
 };
@@ -38,77 +39,57 @@ use crate::{
 /// Runs every selected suite, whether or not earlier ones failed.
 pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     if options.record {
-        return record::commit();
+        return budgets::record();
+    }
+    if options.changed {
+        eprintln!("warning: --changed is deprecated; every selected suite runs");
     }
     setup::require_linux()?;
-    let started = SystemTime::now();
-    let committed = Record::read(&record::committed_file())?;
-    let local = Record::read(&record::local_file())?;
-    let inputs = input_digests()?;
-    let has_passed = |name: &str| {
-        let passes = [committed.get(name).inputs, local.get(name).inputs];
-        inputs.get(name).is_some_and(|current| passes.contains(&Some(*current)))
-    };
-    let changed = inputs.keys().filter(|name| !has_passed(name)).filter_map(|name| name.strip_prefix(modules::PREFIX));
-    let changed = Vec::from_iter(changed.map(str::to_owned));
-    let selection =
-        options.select(|suite| if suite == Suite::E2e { changed.is_empty() } else { has_passed(&suite.name()) });
-    let is_partial = options.skips_unchanged() && selection.run.contains(&Suite::E2e);
-    if is_partial {
-        println!("test: e2e runs only its main modules and those that have changed: {}", changed.join(", "));
-        modules::CHANGED.get_or_init(|| changed);
-    }
-    if options.core && !options.ci {
+
+    let started = Instant::now();
+    let budgets = Budgets::read(&budgets::committed_file())?;
+    let selection = options.select();
+    if options.is_core_only() {
         // Before the build, which takes minutes.
         setup::check(&[requirements::STATIC_LIBC, requirements::PYTHON])?;
         setup::python()?;
-    } else if selection.run.iter().any(|suite| Suite::CORE.contains(suite)) {
+    } else if selection.run.iter().any(|suite| !Suite::LINTS.contains(suite)) {
         netns::prepare()?;
     }
-    let rows = build_and_run(&selection.run, options.serial);
-    let elapsed = started.elapsed().unwrap_or_default();
-    print!(
-        "{}\n{}{}",
-        slowest::table(started),
-        summary::table(&rows, &committed, elapsed),
-        summary::not_run(&selection)
-    );
 
-    let passes = rows.iter().filter(|row| row.outcome == Outcome::Passed).map(|row| {
-        // What these cost depends on the cache, so their budget is the most that they have cost.
-        let earlier = local.get(&row.name).cpu.filter(|_| ["build", "lint"].contains(&row.name.as_str()));
-        let is_comparable = !(row.is_shared || is_partial && row.name == Suite::E2e.name());
-        let cpu = is_comparable.then_some(row.cpu).max(earlier);
-        (row.name.clone(), Pass { cpu, inputs: inputs.get(&row.name).copied() })
-    });
-    let has_e2e = rows.iter().any(|row| row.outcome == Outcome::Passed && row.name == Suite::E2e.name());
-    let modules = inputs.iter().filter(|(name, _)| has_e2e && name.starts_with(modules::PREFIX));
-    let modules = modules.map(|(name, digest)| (name.clone(), Pass { cpu: None, inputs: Some(*digest) }));
-    Record::update(&record::local_file(), passes.chain(modules))?;
-    if selection.run.is_empty() && !selection.unchanged.is_empty() {
-        return Ok(());
-    }
+    let rows = build_and_run(&selection.run, options);
+    println!("{}", tally::slowest());
+    print!("{}", summary::table(&rows, &budgets, started.elapsed()));
+    print!("{}{}", tally::counts()?, summary::not_run(&selection.unselected));
+
+    save_cpu_times(&rows)?;
     summary::check(&rows, options.no_skips)
 }
 
-/// The digest of the inputs of each expensive suite and each end-to-end module, by its name.
-fn input_digests() -> anyhow::Result<BTreeMap<String, u64>> {
-    let files = paths::source_files()?;
-    let mut digests = modules::digests(&paths::root(), &files)?;
-    for suite in Suite::value_variants().iter().filter(|suite| !suite.inputs().is_empty()) {
-        digests.insert(suite.name(), record::digest(&paths::root(), &files, suite.inputs())?);
+/// Saves the times from which `--record` makes the budgets.
+fn save_cpu_times(rows: &[Row]) -> anyhow::Result<()> {
+    let earlier = Budgets::read(&budgets::local_file())?;
+    let mut times = Vec::new();
+    for row in rows.iter().filter(|row| row.outcome == Outcome::Passed && !row.is_shared) {
+        let mut cpu = row.cpu;
+        // What these cost depends on the cache, so their budget is the most that they have cost.
+        if ["build", "lint"].contains(&row.name.as_str()) {
+            cpu = cpu.max(earlier.get(&row.name).unwrap_or_default());
+        }
+        times.push((row.name.clone(), cpu));
     }
-    Ok(digests)
+    Budgets::update(&budgets::local_file(), times)
 }
 
-fn build_and_run(suites: &[Suite], is_serial: bool) -> Vec<Row> {
+fn build_and_run(suites: &[Suite], options: &Options) -> Vec<Row> {
     // Before the build, so that a missing prerequisite is reported at once.
     let (mut ready, unprepared) = prepare(suites);
     let needs_build = |suite: &Suite| !Suite::LINTS.contains(suite);
     let uses_nextest = ready.iter().any(|suite| suite.uses_nextest());
+    let targets = if options.is_core_only() { build::Tests::Core } else { build::Tests::All };
     let build = ready.iter().any(needs_build).then(|| {
         Row::measure("build", || {
-            unit::remember_binaries(&build::tests(uses_nextest)?);
+            binaries::remember(&build::tests(targets)?);
             if uses_nextest { images::run().and_then(|_| nextest::list_binaries()) } else { Ok(()) }
         })
     });
@@ -117,7 +98,7 @@ fn build_and_run(suites: &[Suite], is_serial: bool) -> Vec<Row> {
     // With fewer than two cores each, the clusters of two suites miss their deadlines.
     let has_room = thread::available_parallelism().is_ok_and(|cores| cores.get() >= 4);
     let mut rows = Vec::from_iter(build);
-    rows.extend(run_concurrently(&ready, if has_room && !is_serial { 2 } else { 1 }));
+    rows.extend(run_concurrently(&ready, if has_room && !options.serial { 2 } else { 1 }));
     rows.extend(unbuilt.iter().map(|suite| Row::skipped(&suite.name(), "the build failed")));
     rows.extend(unprepared);
     rows
@@ -177,7 +158,7 @@ fn in_parallel<T: Sync, R: Send>(items: &[T], threads: usize, work: impl Fn(usiz
 
 /// One profile and one feature set for all suites, so that everything is compiled once.
 pub(crate) fn build_tests() -> anyhow::Result<()> {
-    build::all_targets()?;
+    binaries::remember(&build::tests(build::Tests::All)?);
     // The kubelet's integration tests import these archives.
     images::run().map(drop)
 }
@@ -189,10 +170,22 @@ pub(crate) fn prepare_slow() -> anyhow::Result<()> {
     nextest::list_binaries()
 }
 
-/// The suites that CI runs only after a change, and that no other step of `verify` includes.
-pub(crate) const VERIFIED_SUITES: [&str; 3] = ["compose", "e2e", "s3"];
+/// The suites that CI leaves out, and that no other step of `verify` includes.
+pub(crate) fn verified_suites() -> Vec<String> {
+    const OWN_STEPS: [Suite; 3] = [Suite::Conformance, Suite::ConformancePods, Suite::Slow];
 
-/// Runs one of the [`VERIFIED_SUITES`], after [`prepare_slow`].
+    let suites =
+        Suite::value_variants().iter().filter(|suite| !Suite::CI.contains(suite) && !OWN_STEPS.contains(suite));
+    suites.map(|suite| suite.name()).collect()
+}
+
+/// The suites that CI runs on every change.
+#[cfg(test)]
+pub(crate) fn ci_suites() -> Vec<String> {
+    Suite::CI.map(Suite::name).to_vec()
+}
+
+/// Runs one of the [`verified_suites`], after [`prepare_slow`].
 pub(crate) fn run_suite(name: &str) -> anyhow::Result<()> {
     let suite = Suite::from_str(name, false).map_err(|error| anyhow!(error))?;
     suite.prepare()?;
@@ -204,9 +197,10 @@ pub(crate) fn e2e(arguments: &[String]) -> anyhow::Result<()> {
     Suite::E2e.prepare()?;
     build_tests()?;
     nextest::list_binaries()?;
-    let tests = || run(nextest::select(nextest::Profile::E2e, nextest::E2E).args(arguments));
+    let mut tests = nextest::select(nextest::Profile::E2e, nextest::E2E);
+    tests.command.args(arguments);
     // The bare-machine test downloads packages, and creates its own namespaces.
-    if arguments.iter().any(|argument| argument == "bare") { tests() } else { netns::isolated(tests) }
+    if arguments.iter().any(|argument| argument == "bare") { tests.run() } else { tests.run_isolated() }
 }
 
 /// `cargo xtask reference`: the tests that compare the generated pages with the code write them instead.
@@ -215,7 +209,8 @@ pub(crate) fn update_reference() -> anyhow::Result<()> {
     build::all_targets()?;
     nextest::list_binaries()?;
     let mut tests = nextest::select(nextest::Profile::Default, "test(/::the_reference_is_current$/)");
-    run(tests.env("TRIREME_UPDATE_REFERENCE", "1"))
+    tests.command.env("TRIREME_UPDATE_REFERENCE", "1");
+    tests.run()
 }
 
 /// `cargo xtask drop-in`.
@@ -224,9 +219,9 @@ pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
     tools::COMPONENTS.iter().try_for_each(tools::GoBinary::ensure)?;
     build_tests()?;
     nextest::list_binaries()?;
-    let mut tests = nextest::select_ignored(nextest::DROP_IN);
-    tests.envs(tools::COMPONENTS.iter().map(|binary| (binary.env_var(), binary.path())));
-    netns::isolated(|| run(tests.args(arguments)))
+    let mut tests = nextest::select_ignored(nextest::Profile::Default, nextest::DROP_IN);
+    tests.command.args(arguments).envs(tools::COMPONENTS.iter().map(|binary| (binary.env_var(), binary.path())));
+    tests.run_isolated()
 }
 
 /// `cargo xtask kind test`.
@@ -243,17 +238,4 @@ pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
     build::all_targets()?;
     nextest::list_binaries()?;
     nextest::compose("all()", arguments)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_input_exists_and_the_committed_record_is_valid() {
-        let record = Record::read(&record::committed_file()).unwrap();
-        assert!(record.get("build").cpu.is_some());
-        let digests = input_digests().unwrap();
-        assert!(["compose", "s3", "e2e::backup", "e2e::clients"].iter().all(|name| digests.contains_key(*name)));
-    }
 }

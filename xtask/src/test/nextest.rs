@@ -1,10 +1,13 @@
 //! Which Rust tests belong to which suite, as nextest filter expressions.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{fs, io::ErrorKind, path::PathBuf, process::Command};
 
+use anyhow::Context as _;
+
+use super::tally;
 use crate::{
     build, docker, netns, paths,
-    run::{cargo, command, output, run},
+    run::{self, cargo, command, output},
     tools::Tool,
 };
 
@@ -13,25 +16,6 @@ pub(super) const DROP_IN: &str = "package(trireme-tests) and test(/^drop_in::/)"
 const COMPOSE: &str = "package(trireme-tests) and binary(compose)";
 /// The Compose test that CI always runs.
 pub(super) const COMPOSE_MAIN: &str = "test(/^main_use::/)";
-/// The modules of the end-to-end tests that CI always runs. They need no tools but kubectl and Helm.
-const E2E_MAIN: [&str; 16] = [
-    "advisories",
-    "apply",
-    "clients::helm",
-    "clients::kube_rs",
-    "custom_resources",
-    "dns",
-    "docs",
-    "first_run",
-    "helm_chart::values",
-    "history",
-    "other_directory",
-    "released_data",
-    "streams",
-    "trace",
-    "tutorial",
-    "version",
-];
 /// The packages whose ignored tests read `$TRIREME_GOLDEN`.
 pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-apiserver)";
 /// The module whose ignored tests need a cgroup v2 mount.
@@ -39,17 +23,13 @@ pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^up::containe
 /// The module whose ignored test needs an S3 server.
 pub(super) const S3: &str = "package(trireme-tests) and test(/^backup_schedule::/)";
 
-/// The main modules, and these others.
-pub(super) fn e2e_main(others: &[String]) -> String {
-    let modules = Vec::from_iter(others.iter().map(String::as_str).chain(E2E_MAIN));
-    format!("{E2E} and test(/^({})::/)", modules.join("|"))
-}
-
 /// The nextest profiles in `.config/nextest.toml`.
 #[derive(Clone, Copy)]
 pub(super) enum Profile {
     Default,
     System,
+    CgroupV2,
+    Upstream,
     E2e,
     Compose,
 }
@@ -62,10 +42,42 @@ impl Profile {
         match self {
             Self::Default => ("default", 2),
             Self::System => ("system", 3),
+            Self::CgroupV2 => ("cgroup-v2", 2),
+            Self::Upstream => ("upstream", 2),
             // Each cluster takes about 1 GiB.
-            Self::E2e => ("e2e", (cores + 1).min(6)),
+            Self::E2e => ("e2e", (cores + 2).min(6)),
             Self::Compose => ("compose", 2),
         }
+    }
+}
+
+/// A selection of tests that is ready to run.
+pub(super) struct Tests {
+    pub(super) command: Command,
+    /// Where nextest writes its JUnit report.
+    report: PathBuf,
+}
+
+impl Tests {
+    /// Runs the tests, and adds them to the tally.
+    pub(super) fn run(mut self) -> anyhow::Result<()> {
+        // An earlier run's report must not count if nextest fails before it starts a test.
+        if let Err(error) = fs::remove_file(&self.report)
+            && error.kind() != ErrorKind::NotFound
+        {
+            return Err(error).with_context(|| self.report.display().to_string());
+        }
+
+        let result = run::run(&mut self.command);
+        if let Ok(report) = fs::read_to_string(&self.report) {
+            tally::add(tally::parse_junit(&report));
+        }
+        result
+    }
+
+    /// Runs the tests in a network with no route out.
+    pub(super) fn run_isolated(self) -> anyhow::Result<()> {
+        netns::isolated(|| self.run())
     }
 }
 
@@ -73,7 +85,7 @@ impl Profile {
 pub(super) fn prepare() -> anyhow::Result<()> {
     netns::prepare()?;
     Tool::NEXTEST.ensure()?;
-    run(cargo().args(["fetch", "--quiet", "--locked"]))
+    run::run(cargo().args(["fetch", "--quiet", "--locked"]))
 }
 
 /// Records the built test binaries. Runs read this list and do not call cargo, whose lock clippy may hold.
@@ -89,35 +101,37 @@ fn metadata(name: &str) -> PathBuf {
     paths::target().join(format!("nextest/{name}-metadata.json"))
 }
 
-/// A command that runs the tests matching `filter`, after [`list_binaries`].
-pub(super) fn select(profile: Profile, filter: &str) -> Command {
+/// The tests that match `filter`, after [`list_binaries`].
+pub(super) fn select(profile: Profile, filter: &str) -> Tests {
     configure(command(paths::tool("cargo-nextest")), profile, filter)
 }
 
-/// A command that runs the `#[ignore]`d tests matching `filter`.
-pub(super) fn select_ignored(filter: &str) -> Command {
-    let mut nextest = select(Profile::Default, filter);
-    nextest.args(["--run-ignored", "only"]);
-    nextest
+/// The `#[ignore]`d tests that match `filter`.
+pub(super) fn select_ignored(profile: Profile, filter: &str) -> Tests {
+    let mut tests = select(profile, filter);
+    tests.command.args(["--run-ignored", "only"]);
+    tests
 }
 
 /// Runs the Compose tests that match `filter` against a private Docker Engine, which has its own network namespace.
 pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> {
     let engine = docker::start_engine_with_images()?;
     let nextest = engine.command(paths::tool("cargo-nextest"));
-    let mut nextest = configure(nextest, Profile::Compose, &format!("{COMPOSE} and {filter}"));
-    run(nextest.arg("--ignore-default-filter").args(arguments))
+    let mut tests = configure(nextest, Profile::Compose, &format!("{COMPOSE} and {filter}"));
+    tests.command.arg("--ignore-default-filter").args(arguments);
+    tests.run()
 }
 
 /// Runs the tests of the node image for kind, against a private Docker Engine too.
 pub(super) fn kind(arguments: &[String]) -> anyhow::Result<()> {
     let engine = docker::kind::start_engine(build::Profile::Dev, &[])?;
     let nextest = docker::kind::command_in(&engine, paths::tool("cargo-nextest"));
-    let mut nextest = configure(nextest, Profile::Default, "package(trireme-tests) and binary(kind)");
-    run(nextest.args(["--ignore-default-filter", "--test-threads=1"]).args(arguments))
+    let mut tests = configure(nextest, Profile::Default, "package(trireme-tests) and binary(kind)");
+    tests.command.args(["--ignore-default-filter", "--test-threads=1"]).args(arguments);
+    tests.run()
 }
 
-fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
+fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Tests {
     let (profile, threads) = profile.settings();
     nextest.args(["nextest", "run", "--no-fail-fast", "--no-tests=fail", "-E", filter]);
     // As variables, so that the user's arguments override them.
@@ -127,18 +141,5 @@ fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Command {
     nextest.env("NEXTEST_HIDE_PROGRESS_BAR", "1").env("TRIREME_BIN", build::tested_binaries());
     // Tests run in their package's directory, so the path must be absolute.
     nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
-    nextest
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A renamed module would silently leave CI.
-    #[test]
-    fn every_main_module_exists() {
-        for module in E2E_MAIN {
-            assert!(paths::root().join(format!("tests/e2e/{}.rs", module.replace("::", "/"))).exists(), "{module}");
-        }
-    }
+    Tests { command: nextest, report: paths::root().join(format!("target/nextest/{profile}/junit.xml")) }
 }

@@ -7,13 +7,13 @@ use super::suite::Suite;
 /// Which suites to run.
 #[derive(clap::Args, Default)]
 pub(crate) struct Options {
-    /// Run the suites that need only Rust and Python: unit, golden and situations. No system package is installed.
+    /// Run the suites that need only Rust and Python: unit and golden. No system package is installed.
     #[arg(long, conflicts_with_all = ["only", "quick"])]
     pub(super) core: bool,
-    /// Add the linters, the main end-to-end and Compose tests, and each expensive suite whose inputs have changed.
+    /// Add the other suites that CI runs on every change (root, Go, Node.js).
     #[arg(long, requires = "core")]
     pub(super) ci: bool,
-    /// Run only the suites that need no root, Go or Docker: lint, python, unit and golden.
+    /// Run only the suites that need no root, Go or Docker: lint, python, unit, simulations and golden.
     #[arg(long, conflicts_with = "only")]
     quick: bool,
     /// Run only these suites (comma-separated).
@@ -22,25 +22,24 @@ pub(crate) struct Options {
     /// Exclude these suites (comma-separated).
     #[arg(long, value_name = "SUITES", value_delimiter = ',', hide_possible_values = true)]
     exclude: Vec<Suite>,
-    /// Leave out each expensive suite that has already passed with its current inputs.
-    #[arg(long)]
-    changed: bool,
+    /// Deprecated: every selected suite runs, whether or not its inputs have changed.
+    #[arg(long, hide = true)]
+    pub(super) changed: bool,
     /// Fail if a selected suite is skipped because a prerequisite is missing.
     #[arg(long)]
     pub(super) no_skips: bool,
     /// Run one suite at a time.
     #[arg(long)]
     pub(super) serial: bool,
-    /// Run nothing, but write the CPU times and inputs of this machine's passes to tests/suites.tsv.
+    /// Run nothing, but write this machine's CPU times to tests/suites.tsv, as the budgets.
     #[arg(long, exclusive = true)]
     pub(super) record: bool,
 }
 
-/// A suite that runs as a part of another is in none of these lists.
+/// A suite that runs as a part of another is in neither list.
 #[derive(Debug, Default)]
 pub(super) struct Selection {
     pub(super) run: Vec<Suite>,
-    pub(super) unchanged: Vec<Suite>,
     pub(super) unselected: Vec<Suite>,
 }
 
@@ -49,13 +48,14 @@ impl Options {
         Self { only: suites.to_vec(), ..Self::default() }
     }
 
-    pub(super) fn skips_unchanged(&self) -> bool {
-        self.ci || self.changed
+    /// Whether this is a newcomer's run, which installs and compiles as little as it can.
+    pub(super) fn is_core_only(&self) -> bool {
+        self.core && !self.ci
     }
 
     fn includes(&self, suite: Suite) -> bool {
         let is_listed = match self {
-            Self { ci: true, .. } => suite != Suite::Slow,
+            Self { ci: true, .. } => Suite::CI.contains(&suite),
             Self { core: true, .. } => Suite::CORE.contains(&suite),
             Self { quick: true, .. } => Suite::QUICK.contains(&suite),
             Self { only, .. } if only.is_empty() => suite != Suite::Slow && suite.whole().is_none(),
@@ -64,15 +64,14 @@ impl Options {
         is_listed && !self.exclude.contains(&suite)
     }
 
-    /// `has_passed` is whether an expensive suite has passed with its current inputs.
-    pub(super) fn select(&self, has_passed: impl Fn(Suite) -> bool) -> Selection {
-        let runs = |suite| self.includes(suite) && !(self.skips_unchanged() && has_passed(suite));
+    pub(super) fn select(&self) -> Selection {
         let mut selection = Selection::default();
-        for suite in Suite::value_variants().iter().copied().filter(|suite| !suite.whole().is_some_and(runs)) {
-            if runs(suite) {
+        for &suite in Suite::value_variants() {
+            if suite.whole().is_some_and(|whole| self.includes(whole)) {
+                continue;
+            }
+            if self.includes(suite) {
                 selection.run.push(suite);
-            } else if self.includes(suite) {
-                selection.unchanged.push(suite);
             } else {
                 selection.unselected.push(suite);
             }
@@ -88,27 +87,24 @@ mod tests {
     #[test]
     fn suites_are_selected_in_a_fixed_order() {
         let only = Options::only(&[Suite::E2e, Suite::Lint, Suite::E2e]);
-        assert_eq!(only.select(|_| true).run, [Suite::Lint, Suite::E2e]);
+        assert_eq!(only.select().run, [Suite::Lint, Suite::E2e]);
         let quick = Options { quick: true, exclude: vec![Suite::Lint], ..Options::default() };
-        assert_eq!(quick.select(|_| true).run, [Suite::Python, Suite::Unit, Suite::Simulations, Suite::Golden]);
+        assert_eq!(quick.select().run, [Suite::Python, Suite::Unit, Suite::Simulations, Suite::Golden]);
     }
 
     #[test]
-    fn the_full_command_runs_everything_but_the_slow_suite_whatever_has_passed() {
-        let all = Options::default().select(|_| true);
-        assert_eq!(all.unchanged, []);
-        assert_eq!(all.unselected, [Suite::Slow]);
-        let without_docker = Options { exclude: vec![Suite::Compose], ..Options::default() }.select(|_| true);
+    fn the_full_command_runs_everything_but_the_slow_suite() {
+        assert_eq!(Options::default().select().unselected, [Suite::Slow]);
+        let without_docker = Options { exclude: vec![Suite::Compose], ..Options::default() }.select();
         assert!(!without_docker.run.contains(&Suite::ComposeMain));
     }
 
     #[test]
-    fn ci_runs_a_changed_suite_whole_and_the_main_tests_of_an_unchanged_one() {
-        let ci = Options { core: true, ci: true, ..Options::default() };
-        let selection = ci.select(|suite| [Suite::Faults, Suite::Compose].contains(&suite));
-        assert_eq!(selection.unchanged, [Suite::Faults, Suite::Compose]);
-        assert_eq!(selection.unselected, [Suite::Slow]);
-        let runs = [Suite::Unit, Suite::ComposeMain, Suite::E2e, Suite::E2eMain].map(|it| selection.run.contains(&it));
-        assert_eq!(runs, [true, true, true, false]);
+    fn ci_always_runs_the_same_suites_and_among_them_the_core() {
+        for changed in [false, true] {
+            let ci = Options { core: true, ci: true, changed, ..Options::default() }.select();
+            assert_eq!(ci.run, Suite::CI);
+            assert!(Suite::CORE.iter().all(|suite| ci.run.contains(suite)));
+        }
     }
 }

@@ -3,10 +3,7 @@
 use std::str::FromStr;
 
 use super::nextest::{self, Profile};
-use crate::{
-    build, netns,
-    run::{combine_errors, run as execute},
-};
+use crate::{build, run::combine_errors};
 
 /// The slow unit and end-to-end tests.
 pub(super) const TESTS: &[&str] = &[
@@ -45,7 +42,7 @@ const COMPOSE_TESTS: &[&str] = &[
 ];
 
 /// The latest release, from which the tests upgrade.
-const PREVIOUS_RELEASE: &str = "cb269ec7";
+const PREVIOUS_RELEASE: &str = "45f6dfef";
 
 /// A nextest filter for the tests that the other suites leave out.
 pub(super) fn filter() -> String {
@@ -100,13 +97,13 @@ impl Partition {
 }
 
 fn run_tests(names: &[&str]) -> anyhow::Result<()> {
-    netns::isolated(|| execute(&mut nextest::select(Profile::Default, &filter_for(names))))
+    nextest::select(Profile::Default, &filter_for(names)).run_isolated()
 }
 
 fn run_upgrades() -> anyhow::Result<()> {
-    let mut tests = nextest::select_ignored("package(trireme-tests) and test(/^upgrade::/)");
-    tests.env("TRIREME_PREVIOUS", build::from_commit(PREVIOUS_RELEASE, "trireme-cli", "trireme")?);
-    netns::isolated(|| execute(&mut tests))
+    let mut tests = nextest::select_ignored(Profile::Default, "package(trireme-tests) and test(/^upgrade::/)");
+    tests.command.env("TRIREME_PREVIOUS", build::from_commit(PREVIOUS_RELEASE, "trireme-cli", "trireme")?);
+    tests.run_isolated()
 }
 
 fn run_compose_tests() -> anyhow::Result<()> {
@@ -118,17 +115,18 @@ fn filter_for(names: &[&str]) -> String {
     format!("({})", terms.join(" or "))
 }
 
+/// Whether the sources in this directory define a test with this path.
+#[cfg(test)]
+pub(super) fn exists(directory: &str, test: &str) -> bool {
+    let Some((module, name)) = test.rsplit_once("::") else { return false };
+    let module = module.replace("::", "/");
+    let read = |suffix| std::fs::read_to_string(crate::paths::root().join(format!("{directory}/{module}{suffix}")));
+    read(".rs").or_else(|_| read("/mod.rs")).is_ok_and(|source| source.contains(&format!("fn {name}(")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paths;
-
-    fn exists(directory: &str, test: &str) -> bool {
-        let (module, name) = test.rsplit_once("::").unwrap();
-        let module = module.replace("::", "/");
-        let read = |suffix| std::fs::read_to_string(paths::root().join(format!("{directory}/{module}{suffix}")));
-        read(".rs").or_else(|_| read("/mod.rs")).is_ok_and(|source| source.contains(&format!("fn {name}(")))
-    }
 
     #[test]
     fn each_part_is_in_one_partition() {

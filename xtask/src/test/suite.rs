@@ -1,16 +1,16 @@
 //! The test suites: their prerequisites and commands.
 
-use std::{path::Path, process::Command};
+use std::{path::Path, thread};
 
 use clap::ValueEnum;
 
 use super::{
-    modules,
+    e2e_list,
     nextest::{self, Profile},
-    slow, unit,
+    slow, together, unit,
 };
 use crate::{
-    book, build, conformance, faults, golden, host, lint, netns, paths,
+    book, build, conformance, faults, golden, host, lint, paths,
     run::{self, command, run},
     setup::{self, require, requirements},
     tools::{self, Tool},
@@ -46,7 +46,7 @@ pub(super) enum Suite {
     ComposeMain,
     /// End-to-end tests (root, Go, Node.js).
     E2e,
-    /// The main end-to-end tests, among them the tutorial and the data of earlier releases (root, kubectl, Helm).
+    /// The part of e2e that CI runs: all but the most expensive tests (root, Go).
     E2eMain,
     /// Scheduled backups to an S3 server (root, MinIO or micromamba).
     S3,
@@ -76,7 +76,25 @@ pub(super) enum Stage {
 impl Suite {
     /// The suites that need no build.
     pub(super) const LINTS: [Self; 5] = [Self::Lint, Self::Python, Self::Web, Self::Workflows, Self::Docs];
-    pub(super) const CORE: [Self; 3] = [Self::Unit, Self::Golden, Self::Situations];
+    /// The README's test command.
+    pub(super) const CORE: [Self; 2] = [Self::Unit, Self::Golden];
+    /// The suites that CI runs on every change. `cargo xtask verify` runs all others.
+    pub(super) const CI: [Self; 14] = [
+        Self::Lint,
+        Self::Python,
+        Self::Web,
+        Self::Workflows,
+        Self::Docs,
+        Self::Unit,
+        Self::System,
+        Self::CgroupV2,
+        Self::Upstream,
+        Self::Faults,
+        Self::ComposeMain,
+        Self::E2eMain,
+        Self::Golden,
+        Self::Situations,
+    ];
     pub(super) const QUICK: [Self; 5] = [Self::Lint, Self::Python, Self::Unit, Self::Simulations, Self::Golden];
 
     /// The order in which suites start: the longest first, so that the short ones fill the gaps.
@@ -111,33 +129,6 @@ impl Suite {
             Self::ComposeMain => Some(Self::Compose),
             Self::E2eMain => Some(Self::E2e),
             _ => None,
-        }
-    }
-
-    /// For an expensive suite, its tests and the files that only it exercises. CI runs it when one of them changes.
-    /// [`modules`] has those of the end-to-end tests.
-    pub(super) fn inputs(self) -> &'static [&'static str] {
-        match self {
-            Self::Simulations => {
-                &["crates/client/src/leases", "services/scheduler/src", "crates/diagnosis", "tests/diagnosis"]
-            }
-            Self::Faults => &["tests/faults", "xtask/src/faults.rs", "services/store/src"],
-            Self::Compose => &[
-                "tests/compose",
-                "xtask/src/docker",
-                "docker-compose.yml",
-                "Dockerfile",
-                "images/balancer",
-                "images/echo",
-                "images/jaeger",
-                "images/node",
-                "images/pause",
-                "images/pull-policy.yml",
-                "images/stand-ins",
-            ],
-            Self::S3 => &["tests/e2e/backup_schedule.rs", "crates/lifecycle/src/backup"],
-            Self::Conformance | Self::ConformancePods => &["tests/conformance", "xtask/src/conformance"],
-            _ => &[],
         }
     }
 
@@ -217,7 +208,6 @@ impl Suite {
     }
 
     pub(super) fn run(self) -> anyhow::Result<()> {
-        let isolated = |mut tests: Command| netns::isolated(|| run(&mut tests));
         let slow = slow::filter();
         match self {
             Self::Lint => lint::rust(),
@@ -227,11 +217,12 @@ impl Suite {
             Self::Docs => book::build(&book::Options::default()).map(drop),
             Self::Unit => unit::run(),
             Self::Simulations => unit::run_simulations(),
-            Self::System => isolated(nextest::select(Profile::System, &unit::system_filter())),
-            Self::CgroupV2 => isolated(nextest::select_ignored(nextest::CGROUP_V2)),
-            Self::Upstream => {
-                run::combine_errors([isolated(nextest::select_ignored(nextest::UPSTREAM)), golden::replay_upstream()])
-            }
+            Self::System => nextest::select(Profile::System, &unit::system_filter()).run_isolated(),
+            Self::CgroupV2 => nextest::select_ignored(Profile::CgroupV2, nextest::CGROUP_V2).run_isolated(),
+            Self::Upstream => run::combine_errors([
+                nextest::select_ignored(Profile::Upstream, nextest::UPSTREAM).run_isolated(),
+                golden::replay_upstream(),
+            ]),
             Self::Faults => faults::run_short(),
             Self::Compose => nextest::compose(&format!("not {slow}"), &[]),
             Self::ComposeMain => nextest::compose(nextest::COMPOSE_MAIN, &[]),
@@ -239,14 +230,10 @@ impl Suite {
                 // Only a debug build lists its flags, with which this test compares the docs.
                 let is_debug = build::tested_binaries() == build::Profile::Dev.directory();
                 let unfit = if is_debug { "none()" } else { "test(/^docs::reference::/)" };
-                let tests =
-                    modules::CHANGED.get().map_or(nextest::E2E.to_owned(), |changed| nextest::e2e_main(changed));
-                isolated(nextest::select(Profile::E2e, &format!("{tests} and not ({slow} or {unfit})")))
+                run_e2e_except(&format!("{slow} or {unfit}"))
             }
-            Self::E2eMain => {
-                isolated(nextest::select(Profile::E2e, &format!("{} and not {slow}", nextest::e2e_main(&[]))))
-            }
-            Self::S3 => isolated(nextest::select_ignored(nextest::S3)),
+            Self::E2eMain => run_e2e_except(&format!("{slow} or {}", e2e_list::left_to_verify())),
+            Self::S3 => nextest::select_ignored(Profile::Default, nextest::S3).run_isolated(),
             Self::Golden => golden::replay_recorded(),
             Self::Situations => golden::replay_situations(),
             Self::Conformance => conformance::run_quick(),
@@ -254,6 +241,17 @@ impl Suite {
             Self::Slow => slow::run_all(),
         }
     }
+}
+
+/// Runs the end-to-end tests that do not match this nextest filter.
+fn run_e2e_except(excluded: &str) -> anyhow::Result<()> {
+    let filter = format!("{} and not ({excluded} or {})", nextest::E2E, together::E2E.filter());
+    // The tests that share a cluster mostly wait, so the others need not wait for them.
+    thread::scope(|scope| {
+        let shared = scope.spawn(|| together::E2E.run());
+        let separate = nextest::select(Profile::E2e, &filter).run_isolated();
+        run::combine_errors([run::join(shared), separate])
+    })
 }
 
 /// Builds the image with PostgreSQL and nginx on which the example chart is tested, unless it is cached.

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::ensure;
 
-use super::{record::Record, selection::Selection};
+use super::{budgets::Budgets, suite::Suite};
 use crate::setup::Unavailable;
 
 /// Growth of less than this, or of less than a tenth of the budget, is noise.
@@ -75,8 +75,8 @@ fn busy_time(stat: &str) -> Duration {
     Duration::from_millis(10 * ticks.filter_map(|(_, ticks)| ticks.parse::<u64>().ok()).sum::<u64>())
 }
 
-pub(super) fn table(rows: &[Row], budgets: &Record, elapsed: Duration) -> String {
-    let lines = rows.iter().map(|row| match budgets.get(&row.name).cpu {
+pub(super) fn table(rows: &[Row], budgets: &Budgets, elapsed: Duration) -> String {
+    let lines = rows.iter().map(|row| match budgets.get(&row.name) {
         Some(budget) if !matches!(row.outcome, Outcome::Skipped(_)) => {
             format!("{}{}\n", row.to_string().trim_end(), compare(row, budget))
         }
@@ -97,16 +97,18 @@ fn compare(row: &Row, budget: Duration) -> String {
     format!(", budget {:>6}{remark}", minutes(budget))
 }
 
-/// Lists the suites that were left out.
-pub(super) fn not_run(selection: &Selection) -> String {
-    let groups = [
-        ("their inputs have not changed since they passed", &selection.unchanged),
-        ("not selected", &selection.unselected),
-    ];
-    let lines = groups.into_iter().filter(|(_, suites)| !suites.is_empty()).map(|(reason, suites)| {
-        format!("Not run ({reason}): {}\n", Vec::from_iter(suites.iter().map(|suite| suite.name())).join(", "))
-    });
-    lines.collect()
+/// Lists the suites that were left out, by the command that runs them.
+pub(super) fn not_run(suites: &[Suite]) -> String {
+    let (in_ci, in_verify): (Vec<Suite>, Vec<Suite>) = suites.iter().partition(|suite| Suite::CI.contains(suite));
+
+    let mut text = String::new();
+    for (command, suites) in [(".ci/run", in_ci), ("cargo xtask verify", in_verify)] {
+        if !suites.is_empty() {
+            let names = Vec::from_iter(suites.into_iter().map(Suite::name));
+            text += &format!("Not run, but part of `{command}`: {}\n", names.join(", "));
+        }
+    }
+    text
 }
 
 fn line(name: &str, result: &str, detail: &str) -> String {
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn a_missing_prerequisite_is_a_skip_that_fails_only_on_request() {
         let rows = [Row::measure("unit", || Ok(())), Row::measure("e2e", || require(false, "needs root"))];
-        let table = table(&rows, &Record::default(), Duration::from_secs(65));
+        let table = table(&rows, &Budgets::default(), Duration::from_secs(65));
         assert!(
             table.ends_with("e2e               skipped  needs root\nelapsed                      1m05s\n"),
             "{table}"

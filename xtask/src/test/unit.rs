@@ -1,25 +1,25 @@
-//! Runs each unit test in a process of its own, as nextest would, so that a newcomer needs no further tool.
+//! Runs each unit test in a process of its own, as nextest would, so that a newcomer needs no further tool. Only the
+//! tests that share an API server run [`together`].
 
 use std::{
-    cmp::Reverse,
     fs,
-    path::{Path, PathBuf},
     process::Stdio,
-    sync::{
-        OnceLock,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{bail, ensure};
-use serde_json::Value;
 
-use super::{in_parallel, slow};
+use super::{
+    binaries::{self, Binary},
+    in_parallel, slow,
+    tally::{self, Finished},
+    together,
+};
 use crate::{
     build, netns,
-    run::{combine_errors, command, output},
+    run::{combine_errors, command},
 };
 
 /// The packages whose integration tests need root or a system package.
@@ -46,8 +46,6 @@ const TIMEOUT: &str = "20m";
 /// A test that takes longer is listed.
 const SLOW: Duration = Duration::from_secs(30);
 
-static BINARIES: OnceLock<Vec<Binary>> = OnceLock::new();
-
 /// A nextest filter for the tests of the crates that this suite leaves to `system`.
 pub(super) fn system_filter() -> String {
     let packages = SYSTEM_PACKAGES.map(|package| format!("(package({package}) and kind(test))"));
@@ -55,17 +53,8 @@ pub(super) fn system_filter() -> String {
     [&packages[..], &modules].concat().join(" or ")
 }
 
-/// Remembers the test binaries that a build has reported. Runs do not call cargo, whose lock clippy may hold.
-pub(super) fn remember_binaries(messages: &str) {
-    let messages = messages.lines().filter_map(|line| serde_json::from_str(line).ok());
-    let mut binaries = Vec::from_iter(messages.filter_map(|message| Binary::parse(&message)));
-    // The longest tests tend to be in these, and should start first.
-    binaries.sort_by_key(|binary| Reverse((binary.is_integration, binary.path.metadata().map_or(0, |it| it.len()))));
-    BINARIES.get_or_init(|| binaries);
-}
-
 pub(super) fn run() -> anyhow::Result<()> {
-    run_matching(|test| !SIMULATIONS.contains(&test))
+    combine_errors([together::API_SERVER.run(), run_matching(|test| !SIMULATIONS.contains(&test))])
 }
 
 pub(super) fn run_simulations() -> anyhow::Result<()> {
@@ -75,9 +64,9 @@ pub(super) fn run_simulations() -> anyhow::Result<()> {
 fn run_matching(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let mut tests = Vec::new();
     let mut skipped = 0;
-    for binary in BINARIES.get().into_iter().flatten() {
-        let ignored = binary.list(&["--ignored"])?;
-        for name in binary.list(&[])?.into_iter().filter(|name| matches(name)) {
+    for binary in binaries::all() {
+        let ignored = binary.ignored_tests()?;
+        for name in binary.tests()?.into_iter().filter(|name| includes(binary, name) && matches(name)) {
             if ignored.contains(&name) {
                 skipped += 1;
             } else {
@@ -90,7 +79,8 @@ fn run_matching(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let threads = thread::available_parallelism().map_or(1, usize::from) + 2;
     let finished = AtomicUsize::new(0);
     let run = |_, (binary, name): &(&Binary, String)| {
-        let result = if binary.is_integration { netns::isolated(|| binary.run(name)) } else { binary.run(name) };
+        let result =
+            if binary.is_integration { netns::isolated(|| run_test(binary, name)) } else { run_test(binary, name) };
         let count = finished.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_multiple_of(100) {
             println!("unit: {count} of {}", tests.len());
@@ -103,60 +93,43 @@ fn run_matching(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     combine_errors(results)
 }
 
-struct Binary {
-    package: String,
-    is_integration: bool,
-    path: PathBuf,
-    directory: PathBuf,
+/// Whether a test runs in a process of its own, needs no privileges, and is not slow.
+fn includes(binary: &Binary, test: &str) -> bool {
+    let package = binary.package.as_str();
+    if binary.is_integration && (package == "trireme-tests" || SYSTEM_PACKAGES.contains(&package)) {
+        return false;
+    }
+
+    if together::API_SERVER.includes(binary, test) {
+        return false;
+    }
+
+    let is_system = SYSTEM_MODULES.iter().any(|(name, start)| *name == package && test.starts_with(start));
+    !is_system && !slow::TESTS.contains(&test)
 }
 
-impl Binary {
-    fn parse(message: &Value) -> Option<Self> {
-        let directory = Path::new(message["manifest_path"].as_str()?).parent()?;
-        // An ID ends in `DIRECTORY#NAME@VERSION`, or in `NAME#VERSION` if the directory has the package's name.
-        let (url, fragment) = message["package_id"].as_str()?.rsplit_once('#')?;
-        let package = fragment.split_once('@').map(|(name, _)| name).or(url.rsplit('/').next())?;
-        let binary = Self {
-            package: package.to_owned(),
-            is_integration: message["target"]["kind"][0] == "test",
-            path: message["executable"].as_str()?.into(),
-            directory: directory.to_owned(),
-        };
-        let needs_root = binary.is_integration && (package == "trireme-tests" || SYSTEM_PACKAGES.contains(&package));
-        (message["profile"]["test"] == true && !needs_root).then_some(binary)
-    }
+fn run_test(binary: &Binary, test: &str) -> anyhow::Result<()> {
+    // A file, because a server that a failed test has left behind would hold a pipe open.
+    let log = tempfile::NamedTempFile::new()?;
+    let mut harness = command("timeout");
+    harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&binary.path).args(["--exact", "--nocapture", test]);
+    harness.current_dir(&binary.directory).env("CARGO_MANIFEST_DIR", &binary.directory);
+    harness.env("TRIREME_BIN", build::tested_binaries()).stdin(Stdio::null());
 
-    fn includes(&self, test: &str) -> bool {
-        let is_system =
-            SYSTEM_MODULES.iter().any(|(package, start)| *package == self.package && test.starts_with(start));
-        !is_system && !slow::TESTS.contains(&test)
-    }
+    let started = Instant::now();
+    let status = harness.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?).status()?;
+    let duration = started.elapsed();
+    tally::add([Finished { binary: binary.id(), name: test.to_owned(), seconds: duration.as_secs_f64() }]);
 
-    fn list(&self, flags: &[&str]) -> anyhow::Result<Vec<String>> {
-        let list = output(command(&self.path).args(["--list", "--format=terse"]).args(flags))?;
-        let tests = list.lines().filter_map(|line| line.strip_suffix(": test"));
-        Ok(tests.filter(|test| self.includes(test)).map(str::to_owned).collect())
+    let name = format!("{} {test}", binary.package);
+    if duration > SLOW {
+        println!("unit: {name} took {} s", duration.as_secs());
     }
-
-    fn run(&self, test: &str) -> anyhow::Result<()> {
-        // A file, because a server that a failed test has left behind would hold a pipe open.
-        let log = tempfile::NamedTempFile::new()?;
-        let mut harness = command("timeout");
-        harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&self.path).args(["--exact", "--nocapture", test]);
-        harness.current_dir(&self.directory).env("CARGO_MANIFEST_DIR", &self.directory);
-        harness.env("TRIREME_BIN", build::tested_binaries()).stdin(Stdio::null());
-        let started = Instant::now();
-        let status = harness.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?).status()?;
-        let name = format!("{} {test}", self.package);
-        if started.elapsed() > SLOW {
-            println!("unit: {name} took {} s", started.elapsed().as_secs());
-        }
-        if !status.success() {
-            println!("unit: {name} FAILED\n{}", String::from_utf8_lossy(&fs::read(log)?));
-            bail!("{name}: {status}");
-        }
-        Ok(())
+    if !status.success() {
+        println!("unit: {name} FAILED\n{}", String::from_utf8_lossy(&fs::read(log)?));
+        bail!("{name}: {status}");
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -176,10 +149,13 @@ mod tests {
     fn only_the_tests_of_other_suites_are_left_out() {
         assert_eq!(binary("xtask#0.1.4", "bin", true).unwrap().package, "xtask");
         assert!(binary("xtask#0.1.4", "bin", false).is_none());
-        assert!(binary("kubelet#trireme-kubelet@0.1.4", "test", true).is_none());
+        assert!(!includes(&binary("kubelet#trireme-kubelet@0.1.4", "test", true).unwrap(), "a"));
         let kubelet = binary("kubelet#trireme-kubelet@0.1.4", "lib", true).unwrap();
-        assert_eq!(["volumes::a", "stats::volumes::a", "host::a"].map(|it| kubelet.includes(it)), [false, true, true]);
+        assert_eq!(
+            ["volumes::a", "stats::volumes::a", "host::a"].map(|it| includes(&kubelet, it)),
+            [false, true, true]
+        );
         let api_server = binary("apiserver#trireme-apiserver@0.1.4", "test", true).unwrap();
-        assert!(!api_server.includes("bad_input::long_lists_are_validated_quickly"));
+        assert!(!includes(&api_server, "bad_input::long_lists_are_validated_quickly"));
     }
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask verify`: runs the tests that are too long for CI on one release build, and can be resumed.
 
 mod claim;
+mod commands;
 mod plan;
 mod progress;
 mod report;
@@ -139,6 +140,7 @@ fn run_step(step: Step, options: &Options, storage: &Storage) -> anyhow::Result<
             storage.exclusively(test::prepare_slow)?;
             run_each(&remaining, &progress, storage, test::slow::run_part)
         }
+        Step::Commands => run_each(&remaining, &progress, storage, |name| commands::run(&storage.xtask(), name)),
     }
 }
 

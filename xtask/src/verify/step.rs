@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, fmt};
 use anyhow::bail;
 use clap::ValueEnum;
 
+use super::commands;
 use crate::{
     conformance::{self, Test, list},
     pass_list,
-    test::{VERIFIED_SUITES, slow},
+    test::{self, slow},
 };
 
 /// The SIG whose conformance tests run in both proxy modes.
@@ -33,10 +34,12 @@ pub(super) enum Step {
     Extended,
     /// 500 faults of the store.
     Faults,
-    /// The suites `compose`, `e2e` and `s3` of `cargo xtask test`.
+    /// The suites `simulations`, `compose`, `e2e` and `s3` of `cargo xtask test`.
     Suites,
     /// The `slow` suite of `cargo xtask test`.
     Slow,
+    /// The tests that have commands of their own: drop-in, envtest, kind, soak, bare, install-test, dockerfile and vm.
+    Commands,
 }
 
 impl Step {
@@ -48,9 +51,10 @@ impl Step {
             Self::DualStack | Self::Dra | Self::Netpol | Self::Extended => {
                 (list::from_file(&name)?, Some(name.as_str()))
             }
-            Self::Faults => return Ok((vec![Test::named(&name)], [name].into())),
-            Self::Suites => return Ok(VERIFIED_SUITES.into_iter().map(|it| (Test::named(it), it.to_owned())).unzip()),
-            Self::Slow => return Ok(slow::parts().map(|part| (Test::named(part), part.to_owned())).unzip()),
+            Self::Faults => return Ok(all_required([name])),
+            Self::Suites => return Ok(all_required(test::verified_suites())),
+            Self::Slow => return Ok(all_required(slow::parts().map(str::to_owned))),
+            Self::Commands => return Ok(all_required(commands::names().map(str::to_owned))),
         };
         let path = conformance::pass_list_path(list_name);
         let mut listed = pass_list::read(&path)?;
@@ -76,6 +80,11 @@ impl Step {
     pub(super) fn ip_family(self) -> Option<&'static str> {
         (self == Self::Ipv6).then_some("ipv6").or((self == Self::DualStack).then_some("dual"))
     }
+}
+
+/// Tests of these names, and a pass list that has each of them.
+fn all_required(names: impl IntoIterator<Item = String>) -> (Vec<Test>, BTreeSet<String>) {
+    names.into_iter().map(|name| (Test::named(&name), name)).unzip()
 }
 
 impl fmt::Display for Step {
