@@ -1,6 +1,9 @@
-//! Whatever the caller's umask, other users cannot write a cluster's files, and containers can read theirs.
+//! The caller's umask and capabilities. Whatever the umask, other users cannot write a cluster's files, and containers
+//! can read theirs.
 
-use trireme_testkit::{installed, trireme_binary};
+use std::process::Command;
+
+use trireme_testkit::{Cluster, Options, installed, kubectl, trireme_binary};
 
 use crate::host::{isolate, sh};
 
@@ -34,5 +37,29 @@ fn a_strict_umask_does_not_reach_containers() -> anyhow::Result<()> {
     ));
     sh(&trireme("down")?)?;
     assert!(output?.contains("BEGIN CERTIFICATE"));
+    Ok(())
+}
+
+/// A dev container or a CI job runs as root, but without the capabilities that a node needs.
+#[test]
+fn root_without_capabilities_is_refused_before_anything_is_recorded() -> anyhow::Result<()> {
+    // This handle stops the cluster after a failure.
+    let cluster = Cluster::new(Options::default())?;
+    let trireme = |arguments: &str| {
+        let mut command = Command::new("setpriv");
+        command.args(["--bounding-set=-net_admin,-sys_admin", "--inh-caps=-all"]).arg(trireme_binary()?);
+        command.args(arguments.split(' ')).arg("--state-dir").arg(cluster.state());
+        kubectl::run(command, "")
+    };
+
+    let refusal = trireme("up")?;
+    assert_eq!(refusal.code, 1);
+    for text in ["CAP_NET_ADMIN and CAP_SYS_ADMIN", "--privileged", "--nodes 0"] {
+        assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
+    }
+
+    for command in ["up --nodes 0 --only store,apiserver", "down", "delete --yes"] {
+        trireme(command)?.ok()?;
+    }
     Ok(())
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::{
     build::{self, Profile},
-    host,
+    host::{self, Capability},
     run::command,
     setup::{self, requirements},
     sudo,
@@ -28,6 +28,14 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
         return help(&trireme);
     }
     let selection = Selection::parse(arguments);
+    if selection.has_nodes() {
+        // `trireme up` checks this too, but only after the build.
+        ensure!(
+            host::has_capability(Capability::NetAdmin)? && host::has_capability(Capability::SysAdmin)?,
+            "a node needs the capabilities CAP_NET_ADMIN and CAP_SYS_ADMIN; start this container with --privileged, or \
+             start the control plane alone with --nodes 0"
+        );
+    }
     if selection.has_nodes() && !host::is_root() {
         eprintln!(
             "xtask: sudo installs missing packages and starts the node; it may ask for your password again after the build"

@@ -12,14 +12,13 @@ use std::{
 use anyhow::{Context as _, bail};
 
 use crate::{
+    host::{self, Capability},
     paths,
     run::{command, output, run as execute},
 };
 
 /// The timeout for startup and for shutdown, which stops its containers first.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The bit of CAP_SYS_RESOURCE in a set of capabilities.
-const SYS_RESOURCE: u64 = 1 << 24;
 
 /// The network that an engine's containers use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,17 +74,19 @@ impl Engine {
         };
         let script = format!("{hide_containerd} && {start} \"$@\"");
         command.args(namespace).args(["--", "docker-init", "--", "sh", "-c", &script, "dockerd"]);
+        // The host's systemd would take a PID of the engine's namespace for one of its own.
+        command.arg("--exec-opt=native.cgroupdriver=cgroupfs");
         // The host's configuration may conflict with these flags.
         fs::write(path("daemon.json"), "{}")?;
         command
             .arg(format!("--config-file={}", path("daemon.json").display()))
-            .envs((!can_raise_limits()?).then_some(("KEEP_LIMITS", "1")))
+            .envs((!host::has_capability(Capability::SysResource)?).then_some(("KEEP_LIMITS", "1")))
             .env("MEMORY_LIMIT", memory_bytes.map(|bytes| bytes.to_string()).unwrap_or_default())
             .arg(format!("--host={}", address(directory.path())))
             .arg(format!("--data-root={}", paths::cache().join("docker").display()))
             .arg(format!("--exec-root={}", path("exec").display()))
             .arg(format!("--pidfile={}", path("pid").display()))
-            .env("RUNC", crate::host::find("runc").context("runc is not installed")?)
+            .env("RUNC", host::find("runc").context("runc is not installed")?)
             .env("PATH", search_path(directory.path())?)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -176,14 +177,5 @@ fn search_path(directory: &Path) -> anyhow::Result<std::ffi::OsString> {
     let runc = bin_dir.join("runc");
     fs::write(&runc, include_str!("runc.sh"))?;
     fs::set_permissions(&runc, fs::Permissions::from_mode(0o755))?;
-    Ok(std::env::join_paths([bin_dir].into_iter().chain(crate::host::search_path()))?)
-}
-
-fn can_raise_limits() -> anyhow::Result<bool> {
-    let status = fs::read_to_string("/proc/self/status").context("/proc/self/status")?;
-    let set = status
-        .lines()
-        .find_map(|line| line.strip_prefix("CapEff:"))
-        .context("the process status lists no capabilities")?;
-    Ok(u64::from_str_radix(set.trim(), 16)? & SYS_RESOURCE != 0)
+    Ok(std::env::join_paths([bin_dir].into_iter().chain(host::search_path()))?)
 }
