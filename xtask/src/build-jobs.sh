@@ -1,6 +1,7 @@
 #!/bin/sh
 # build-jobs.sh CPUS [ROOT]: prints how many jobs of a release build fit into the available memory, and at most CPUS. A number in
-# $CARGO_BUILD_JOBS wins. The Dockerfile and xtask run it. Tests put their own proc and sys directories into ROOT.
+# $CARGO_BUILD_JOBS wins. It fails if the machine is too small for one job.
+# The Dockerfile and xtask run it. Tests put their own proc and sys directories into ROOT.
 set -eu
 cpus=$1
 root=${2:-}
@@ -21,8 +22,13 @@ cgroup_limits() {
     done
 }
 
+# Prints a field of /proc/meminfo, in MiB.
+meminfo() {
+    awk -v field="$1:" '$1 == field { printf "%.0f\n", $2 / 1024 }' "$root/proc/meminfo" 2>/dev/null || true
+}
+
 limits() {
-    awk '/^Mem(Total|Available):/ { printf "%.0f\n", $2 / 1024 }' "$root/proc/meminfo" 2>/dev/null || true
+    meminfo MemTotal
     [ -r "$root/proc/self/cgroup" ] || return 0
     while IFS=: read -r _ controllers cgroup; do
         case ,$controllers, in
@@ -32,8 +38,18 @@ limits() {
     done <"$root/proc/self/cgroup"
 }
 
+# The largest compiler process of an unoptimized build takes 1.9 GB. What other programs use now does not count, because they may
+# exit, and a rebuild may have little to do.
+total=$(limits | sort -n | head -n 1)
+swap=$(meminfo SwapTotal)
+if [ -n "$total" ] && [ $((total + ${swap:-0})) -lt 2500 ]; then
+    echo "the build needs at least 2500 MiB of memory and swap, but has $((total + ${swap:-0})) MiB; give this machine or Docker 4 GB" \
+        "(Docker Desktop: Settings > Resources; colima: start --memory 4), or set CARGO_BUILD_JOBS=1 to try anyway" >&2
+    exit 1
+fi
+
 # The build's estimated peak is 2.8 GB with one job, 4.2 GB with two, 6.1 GB with four and 7.7 GB with eight.
-memory=$(limits | sort -n | head -n 1)
+memory=$({ limits; meminfo MemAvailable; } | sort -n | head -n 1)
 if [ -z "$memory" ]; then
     jobs=$cpus
 elif [ "$memory" -lt 5000 ]; then

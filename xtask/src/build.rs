@@ -164,13 +164,17 @@ mod tests {
     use super::*;
 
     fn jobs(cpus: &str, explicit: &str, files: &[(&str, &str)]) -> String {
+        try_jobs(cpus, explicit, files).unwrap()
+    }
+
+    fn try_jobs(cpus: &str, explicit: &str, files: &[(&str, &str)]) -> anyhow::Result<String> {
         let root = tempfile::tempdir().unwrap();
         for (path, content) in files {
             let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        output(jobs_script(cpus).arg(root.path()).env("CARGO_BUILD_JOBS", explicit)).unwrap().trim().to_owned()
+        Ok(output(jobs_script(cpus).arg(root.path()).env("CARGO_BUILD_JOBS", explicit))?.trim().to_owned())
     }
 
     fn meminfo(total_mib: u32, available_mib: u32) -> String {
@@ -209,6 +213,15 @@ mod tests {
             let files = [limits, &[("proc/meminfo", memory.as_str()), ("proc/self/cgroup", cgroup)]].concat();
             assert_eq!(jobs("8", "", &files), expected, "{cgroup}: {limits:?}");
         }
+    }
+
+    #[test]
+    fn a_machine_that_is_too_small_for_one_job_is_refused() {
+        let small = meminfo(1959, 1660);
+        assert!(try_jobs("2", "default", &[("proc/meminfo", &small)]).is_err());
+        assert_eq!(jobs("2", "1", &[("proc/meminfo", &small)]), "1");
+        assert_eq!(jobs("2", "default", &[("proc/meminfo", &format!("{small}\nSwapTotal: 2097152 kB"))]), "1");
+        assert_eq!(jobs("2", "default", &[("proc/meminfo", &meminfo(16_000, 1000))]), "1", "it is only busy");
     }
 
     #[test]
