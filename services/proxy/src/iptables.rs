@@ -24,7 +24,7 @@ async fn run(binary: &'static str, args: &[&str], input: &str) -> Result<String,
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(Error::Iptables(tool::summarize_stderr(&output.stderr)))
+        Err(Error::Iptables(tool::describe_failure(&output)))
     }
 }
 

@@ -108,7 +108,7 @@ async fn run(args: &[&str], input: &str) -> Result<String, Error> {
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
-        Err(Error::Nft(tool::summarize_stderr(&output.stderr)))
+        Err(Error::Nft(tool::describe_failure(&output)))
     }
 }
 

@@ -42,16 +42,24 @@ pub(crate) async fn run(binary: &str, args: &[&str], input: &str, timeout: Durat
     Ok(output)
 }
 
-/// The start of a command's error output, on one line. nft repeats the offending rule, which can be very long.
-pub(crate) fn summarize_stderr(stderr: &[u8]) -> String {
-    let text = String::from_utf8_lossy(stderr);
+/// Why a command has failed: the start of its error output on one line, or else its exit code or signal. nft repeats the
+/// offending rule, which can be very long.
+pub(crate) fn describe_failure(output: &Output) -> String {
+    let text = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<String> = text.lines().take(4).map(|line| line.trim().chars().take(300).collect()).collect();
-    if lines.is_empty() { "no reason given".to_owned() } else { lines.join(" | ") }
+    if lines.is_empty() { output.status.to_string() } else { lines.join(" | ") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_without_a_message_names_its_signal() {
+        let fail = |script| describe_failure(&std::process::Command::new("sh").args(["-c", script]).output().unwrap());
+        assert_eq!(fail("kill -KILL $$"), "signal: 9 (SIGKILL)");
+        assert_eq!(fail("echo first >&2; echo second >&2; exit 1"), "first | second");
+    }
 
     #[tokio::test]
     async fn input_and_output_larger_than_a_pipe_do_not_deadlock() {
