@@ -52,6 +52,17 @@ fn every_shell_block_has_a_test() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// An interactive zsh, which is the default on macOS, and cmd pass a comment to the command.
+#[test]
+fn no_first_command_ends_with_a_comment() -> anyhow::Result<()> {
+    for page in checked_pages()?.iter().filter(|page| !page.starts_with("docs/guides")) {
+        for step in pages::read(page)?.iter().flat_map(|block| &block.steps) {
+            assert_eq!(step.command, step.without_comment(), "{page}");
+        }
+    }
+    Ok(())
+}
+
 fn checked_pages() -> anyhow::Result<Vec<String>> {
     let mut pages = Vec::from(PAGES.map(str::to_owned));
 
