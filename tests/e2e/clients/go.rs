@@ -51,7 +51,12 @@ fn an_operators_envtest_collects_garbage_and_readies_pods() -> anyhow::Result<()
     let run = || {
         let mut test = Command::new(&binary);
         test.arg("envtest").arg(directory().join("chart/crds")).env("KUBEBUILDER_ASSETS", path.trim());
-        kubectl::run(test, "")?.ok().map(drop)
+
+        // A file, because the servers that a failed run leaves behind would hold a pipe open.
+        let log = tempfile::NamedTempFile::new()?;
+        let status = test.stdout(log.as_file().try_clone()?).stderr(log.as_file().try_clone()?).status()?;
+        ensure!(status.success(), "{status}: {}", std::fs::read_to_string(&log)?);
+        Ok(())
     };
     std::thread::scope(|scope| {
         let other = scope.spawn(run);
