@@ -15,13 +15,10 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 use trireme_testkit::{installed, poll};
 
-use crate::support::is_ready;
+use crate::{pages::blocks_of, support::is_ready};
 
 /// What the README requires, and CA certificates for the registries.
 const BASE_PACKAGES: &str = "gcc,libc6-dev,ca-certificates,git,python3-venv,sudo";
-const README: &str = include_str!("../../README.md");
-const UP: &str = "cargo xtask up --dev";
-const TEST: &str = "cargo xtask test --core";
 /// The host's name servers and trusted CAs, which any machine on this network has.
 const HOST_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
 /// The host's address, the machine's address, and their subnet.
@@ -41,9 +38,16 @@ fn two_commands_on_a_bare_machine() -> anyhow::Result<()> {
 }
 
 fn check(machine: &mut Machine) -> anyhow::Result<()> {
-    assert!(README.contains(UP) && README.contains(TEST));
-    let output = machine.time(UP, "target/debug/deps/trireme-*.d")?;
+    let [start, test, start_again] = blocks_of("two_commands_on_a_bare_machine")?;
+    let [up, export, get, console] = start.into_steps()?;
+    let [test] = test.into_steps()?;
+    let [up_again] = start_again.into_steps()?;
+    let up = &up.command;
+
+    let output = machine.time(up, "target/debug/deps/trireme-*.d")?;
     assert_eq!(machine.run("find ~ -user root ! -path '*/.rust*'")?, "", "the build must run as the user");
+    machine.run(&format!("set -e\n{}\n{}\n{}", export.command, get.command, console.command))?;
+
     let printed =
         |text: &str| output.lines().find(|line| line.starts_with("  ") && line.contains(text)).context(text.to_owned());
     printed("export KUBECONFIG=")?.clone_into(&mut machine.shell_prelude);
@@ -78,12 +82,12 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
         missing.map_or(Ok(()), |name| bail!("{name} did not respond: {responses}"))
     })?;
 
-    machine.run(UP)?;
+    machine.run(&up_again.command)?;
     machine.run(printed("trireme down")?)?;
     // Match by process name, because command lines contain the same words, including this shell's.
     let leftover = machine.run(r"grep -shE '\((trireme-|containerd|nats-server).*\) [^Z]' /proc/*/stat || true")?;
     assert_eq!(leftover, "", "`down` must stop every process");
-    machine.run(&format!("{UP} --no-build"))?;
+    machine.run(&format!("{up} --no-build"))?;
     assert_eq!(
         machine.json("kubectl get pods -A -o json")?.iter().map(uid).collect::<Vec<_>>(),
         pods.iter().map(uid).collect::<Vec<_>>(),
@@ -92,7 +96,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     machine.run(printed("trireme down")?)?;
 
     machine.run("sudo rm /usr/local/bin/kubectl /etc/sudoers.d/developer")?;
-    let output = machine.time(TEST, "~/.cache/trireme/venv/requirements.txt")?;
+    let output = machine.time(&test.command, "~/.cache/trireme/venv/requirements.txt")?;
     assert!(!output.contains("Compiling tokio v"), "the tests must reuse the first build");
     assert!(!output.contains(" skipped  "), "every suite must run");
     Ok(())

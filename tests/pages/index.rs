@@ -103,19 +103,16 @@ pub(crate) const TESTS: &[Test] = &[
         page: TEST_CLUSTERS,
         blocks: &["trireme test server --faults"],
     },
+    Test {
+        file: "e2e/bare.rs",
+        name: "two_commands_on_a_bare_machine",
+        page: README,
+        blocks: &["cargo xtask up", "cargo xtask test"],
+    },
+    Test { file: "e2e/bare.rs", name: "two_commands_on_a_bare_machine", page: INSTALL, blocks: &["cargo xtask up"] },
 ];
 
 pub(crate) const EXCEPTIONS: &[Exception] = &[
-    Exception {
-        page: README,
-        blocks: &["cargo xtask up", "cargo xtask test"],
-        reason: "Both compile the workspace. The ignored test `bare` has copies of these two commands.",
-    },
-    Exception {
-        page: INSTALL,
-        blocks: &["cargo xtask up"],
-        reason: "It compiles the workspace. The ignored test `bare` has a copy of it.",
-    },
     Exception {
         page: INSTALL,
         blocks: &["cargo xtask dist", "sudo apt-get install", "sudo sh", "tar -xzf", "cargo install"],
