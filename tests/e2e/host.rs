@@ -139,6 +139,32 @@ fn both_nodes_work_with_docker_and_a_loopback_resolver() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The host's systemd is a script that records its calls, and cannot run the agent, as under SELinux.
+#[test]
+fn a_unit_that_cannot_start_is_stopped() -> anyhow::Result<()> {
+    isolate()?;
+    let directory = tempfile::tempdir()?;
+    let (files, trireme) = (directory.path().display(), trireme_binary()?);
+    let script = format!(
+        "cd {files}; mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/system; PATH={files}:$PATH
+        chmod +x systemctl; ln -s systemctl systemd-run
+        {trireme} up --nodes 0 --only store --state-dir state; echo down >> calls; {trireme} down --state-dir state",
+        trireme = trireme.display()
+    );
+    let systemctl = format!("#!/bin/sh\necho \"$*\" >> {files}/calls\n[ \"$1\" = stop ]\n");
+    fs::write(directory.path().join("systemctl"), systemctl)?;
+    fs::write(directory.path().join("script"), script)?;
+
+    // `up` uses systemd only in the namespaces of process 1.
+    sh(&format!("timeout 180 unshare --pid --kill-child --mount-proc sh -e {files}/script"))?;
+
+    let calls = fs::read_to_string(directory.path().join("calls"))?;
+    let verbs = Vec::from_iter(calls.lines().filter_map(|call| call.split(' ').next()));
+    assert!(verbs.starts_with(&["start", "--quiet", "stop", "down"]) && verbs.ends_with(&["stop"]), "{calls}");
+    assert!(calls.contains("RestartPreventExitStatus=1 203"), "{calls}");
+    Ok(())
+}
+
 #[test]
 fn examples_may_define_their_own_namespaces_and_kinds() -> anyhow::Result<()> {
     let (directory, cluster) = (tempfile::tempdir()?, Cluster::new(Options::default())?);

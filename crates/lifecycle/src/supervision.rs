@@ -67,6 +67,9 @@ fn start_agent(state: &StateDir) -> anyhow::Result<()> {
                 "failed to register with systemd; run `trireme down` before rebooting: {error:#}"
             )),
         }
+        if processes.pid(AGENT).is_none() {
+            systemd::stop_agent(state);
+        }
     }
     spawn_agent(state)
 }

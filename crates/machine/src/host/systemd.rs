@@ -17,8 +17,8 @@ const PROPERTIES: [&str; 14] = [
     "After=network.target",
     "Restart=on-failure",
     "RestartSec=1",
-    // There is no plan any more.
-    "RestartPreventExitStatus=1",
+    // 1: there is no plan any more. 203: systemd cannot run the binary, as SELinux decides for a home directory.
+    "RestartPreventExitStatus=1 203",
     "StartLimitIntervalSec=0",
     "KillMode=process",
     "TimeoutStopSec=300",
@@ -49,7 +49,7 @@ pub fn start_agent(state: &StateDir, binary: &Path) -> anyhow::Result<()> {
     let _absent = fs::remove_file(&link);
     let create = fs::create_dir_all(state.run_dir()).and_then(|()| symlink(state.root(), &link));
     create.with_context(|| link.display().to_string())?;
-    let unit = format!("trireme-{}-agent.service", state.id());
+    let unit = agent_unit(state);
     // It stays loaded for as long as any of its processes runs.
     if run("systemctl", &["start", &unit]).is_ok() {
         return Ok(());
@@ -61,8 +61,22 @@ pub fn start_agent(state: &StateDir, binary: &Path) -> anyhow::Result<()> {
     run("systemd-run", &[&arguments[..], &["--", &agent, "--state-dir", &link]].concat()).map(drop)
 }
 
-/// Removes the files of the transient service, which has ended with its agent.
+/// Stops the transient service, which systemd otherwise keeps restarting if its agent cannot start.
+pub fn stop_agent(state: &StateDir) {
+    let unit = agent_unit(state);
+    // An agent that stops its own cluster would wait for itself.
+    if can_run_agent() && own_service().as_ref() != Some(&unit) {
+        let _not_loaded = run("systemctl", &["stop", &unit]);
+    }
+}
+
+fn agent_unit(state: &StateDir) -> String {
+    format!("trireme-{}-agent.service", state.id())
+}
+
+/// Stops the transient service, and removes its files.
 pub fn unregister(state: &StateDir) -> anyhow::Result<()> {
+    stop_agent(state);
     let _absent = fs::remove_file(state.run_dir().join("state")).and_then(|()| fs::remove_dir(state.run_dir()));
     // Earlier releases registered a service whose stop script runs `down`, and deletes itself first.
     let script = state.run_dir().with_extension("stop");
@@ -86,10 +100,14 @@ pub fn needs_no_quoting(text: &str) -> bool {
 
 /// Whether systemd is restarting this process's service, rather than stopping it. The signal is the same.
 pub fn is_restarting() -> bool {
-    let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let Some(unit) = service_of(&cgroups).filter(|_| is_available()) else { return false };
-    let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full", unit]).unwrap_or_default();
-    jobs.lines().any(|job| job.split_whitespace().skip(1).take(2).eq([unit, "restart"]))
+    let Some(unit) = own_service().filter(|_| is_available()) else { return false };
+    let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full", &unit]).unwrap_or_default();
+    jobs.lines().any(|job| job.split_whitespace().skip(1).take(2).eq([unit.as_str(), "restart"]))
+}
+
+/// The service that this process runs in.
+fn own_service() -> Option<String> {
+    service_of(&fs::read_to_string("/proc/self/cgroup").ok()?).map(str::to_owned)
 }
 
 /// Control processes such as an `ExecStopPost` are in a subgroup.
