@@ -58,7 +58,7 @@ metadata: {name: echo}
 spec: {type: LoadBalancer, selector: {app: echo}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}
 ";
 
-/// A host with a user who has no sudo.
+/// A host with a user who has no sudo. Like Docker's package of RootlessKit, it has no `rootlessctl`.
 pub(crate) struct Host {
     directory: tempfile::TempDir,
 }
@@ -77,6 +77,7 @@ impl Host {
             {{ cat /etc/passwd; echo developer:x:{USER}:{USER}::$PWD/home:/bin/sh; }} >passwd
             echo developer:900000:{subordinate_ids} >subuid; cp subuid subgid
             for file in passwd subuid subgid; do mount --bind $file /etc/$file; done
+            if control=$(command -v rootlessctl); then mount --bind /dev/null $control; fi
             mount -t tmpfs tmpfs /dev/net; ln -s /dev/null /dev/net/tun
             mkdir -p home/project home/tmp; chown -R {USER}:{USER} home
             mount --bind home home; mount -o remount,bind,nosuid,nodev home",

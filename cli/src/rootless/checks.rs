@@ -9,7 +9,7 @@ use trireme_machine::{
     host::{self, prerequisites},
 };
 
-const PROGRAMS: [&str; 5] = ["rootlesskit", "rootlessctl", "slirp4netns", "newuidmap", "setpriv"];
+const PROGRAMS: [&str; 4] = ["rootlesskit", "slirp4netns", "newuidmap", "setpriv"];
 /// Images use IDs up to 65534.
 const MIN_IDS: u64 = 65_536;
 /// runc fails unless it can set the limits of each of these.

@@ -4,11 +4,13 @@
 //!
 //! | module | concern |
 //! |---|---|
+//! | `api` | the client of RootlessKit's REST API |
 //! | `checks` | what the host must provide, and the remedies |
 //! | `holder` | the first process inside, which prepares the namespaces and keeps the agent running |
 //! | `ports`, `publish` | the ports that the host reaches on its loopback interface |
 //! | `runc` | adapts a container's configuration to the namespaces |
 
+mod api;
 pub(crate) mod checks;
 pub(crate) mod holder;
 pub(crate) mod ports;

@@ -11,6 +11,8 @@ use serde_json::Value;
 use trireme_machine::state::StateDir;
 use trireme_machinery::{meta, tree};
 
+use super::api::Forward;
+
 /// An ordinary user cannot listen below this port. Such a port is published [`OFFSET`] higher, so 80 becomes 8080.
 const FIRST_UNPRIVILEGED: u16 = 1024;
 const OFFSET: u16 = 8000;
@@ -29,6 +31,10 @@ pub(crate) struct Published {
 }
 
 impl Published {
+    pub(super) fn forward(&self) -> Forward {
+        Forward::new(&self.protocol, self.port, self.target)
+    }
+
     pub(crate) fn warning(&self) -> Option<String> {
         let Self { port, name, error, .. } = self;
         error.as_ref().map(|error| format!("{name} is not published at 127.0.0.1:{port}: {error}"))

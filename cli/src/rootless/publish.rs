@@ -1,6 +1,6 @@
 //! Makes RootlessKit forward the ports that `ports` chooses, and records them for `trireme status`.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -9,13 +9,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trireme_lifecycle::admin::AdminClient;
-use trireme_machine::{
-    host,
-    state::{self, StateDir},
-};
+use trireme_machine::state::{self, StateDir};
 use trireme_machinery::tree;
 
-use super::ports::{self, Published};
+use super::{
+    api::Api,
+    ports::{self, Published},
+};
 
 const SERVICES: &str = "/api/v1/services";
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
@@ -24,9 +24,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(2);
 
 struct Publisher<'a> {
     state: &'a StateDir,
-    socket: String,
-    /// RootlessKit's ID of each port that it forwards, by that port's argument.
-    forwarded: BTreeMap<String, String>,
+    rootlesskit: Api,
     /// They are kept while the API server is down.
     services: Vec<Value>,
     recorded: Option<Vec<Published>>,
@@ -43,12 +41,11 @@ pub(super) async fn run(state: &StateDir, scratch: &Path) {
             sleep(RECONNECT_DELAY).await;
         }
     };
-    let socket = scratch.join("api.sock").display().to_string();
-    let mut publisher = Publisher { state, socket, forwarded: BTreeMap::new(), services: Vec::new(), recorded: None };
+    let mut publisher = Publisher { state, rootlesskit: Api::new(scratch), services: Vec::new(), recorded: None };
     let publish = async {
         let mut is_stale = false;
         loop {
-            if let Err(error) = publisher.sync() {
+            if let Err(error) = publisher.sync().await {
                 eprintln!("failed to publish ports: {error:#}");
             }
             is_stale |= timeout(RESYNC_INTERVAL, changed.notified()).await.is_ok();
@@ -67,7 +64,7 @@ impl Publisher<'_> {
         Ok(())
     }
 
-    fn sync(&mut self) -> anyhow::Result<()> {
+    async fn sync(&mut self) -> anyhow::Result<()> {
         let spec = self.state.spec()?.unwrap_or_default();
         let assigned = self.state.ports()?;
         let own = [
@@ -79,28 +76,24 @@ impl Publisher<'_> {
         let node = self.state.cluster()?.unwrap_or_default().node_address(1);
         let mut wanted = ports::plan(&own, node, &self.services);
 
-        let argument = |it: &Published| format!("127.0.0.1:{}:{}/{}", it.port, it.target, it.protocol);
-        let kept = Vec::from_iter(wanted.iter().filter(|it| it.error.is_none()).map(argument));
-        for (obsolete, id) in self.forwarded.clone().into_iter().filter(|(it, _)| !kept.contains(it)) {
-            self.control(&["remove-ports", &id])?;
-            self.forwarded.remove(&obsolete);
+        let forwarded = self.rootlesskit.list().await?;
+        let kept = Vec::from_iter(wanted.iter().filter(|port| port.error.is_none()).map(Published::forward));
+        for obsolete in forwarded.iter().filter(|active| !kept.contains(&active.spec)) {
+            self.rootlesskit.remove(obsolete).await?;
         }
-        for published in wanted.iter_mut().filter(|it| it.error.is_none()) {
-            if !self.forwarded.contains_key(&argument(published)) {
-                match self.control(&["add-ports", &argument(published)]) {
-                    Ok(id) => drop(self.forwarded.insert(argument(published), id.trim().to_owned())),
-                    Err(error) => published.error = error.to_string().rsplit(": ").next().map(str::to_owned),
-                }
+        for published in wanted.iter_mut().filter(|port| port.error.is_none()) {
+            let forward = published.forward();
+            if !forwarded.iter().any(|active| active.spec == forward)
+                && let Err(error) = self.rootlesskit.add(&forward).await
+            {
+                published.error = Some(format!("{error:#}"));
             }
         }
+
         if self.recorded.as_ref() != Some(&wanted) {
             state::write_json(&ports::file(self.state), &wanted).context("cannot record them")?;
             self.recorded = Some(wanted);
         }
         Ok(())
-    }
-
-    fn control(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        host::run("rootlessctl", &[&["--socket", &self.socket], arguments].concat())
     }
 }
