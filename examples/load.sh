@@ -31,9 +31,20 @@ END
 }
 
 replicas=1
+failures=0
 while [ "$(date +%s)" -lt "$end" ]; do
-    manifests "$replicas" | kubectl apply --server-side -f - >/dev/null
-    replicas=$((3 - replicas))
-    trireme status | sed -n '/^WORKER/,/^$/p'
+    # A request can fail while a container of the stack is replaced.
+    if manifests "$replicas" | kubectl apply --server-side -f - >/dev/null; then
+        failures=0
+        replicas=$((3 - replicas))
+        trireme status | sed -n '/^WORKER/,/^$/p'
+    else
+        failures=$((failures + 1))
+    fi
+
+    if [ "$failures" -ge 30 ]; then
+        echo "stopping the load, because kubectl apply has failed $failures times in a row" >&2
+        exit 1
+    fi
     sleep 2
 done

@@ -2,6 +2,7 @@
 
 mod backup;
 mod history;
+mod load;
 mod start;
 mod test_clusters;
 
