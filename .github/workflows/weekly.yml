@@ -51,14 +51,14 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         profile: [release, dev]
-    env:
-      TRIREME_PROFILE: ${{ matrix.profile }}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - if: matrix.profile == 'dev'
+        run: docker compose build --build-arg TRIREME_PROFILE=dev
       - run: docker compose up --detach --wait
       - run: docker compose run --rm -T cli kubectl apply -f examples/web.yaml
       - run: docker compose run --rm -T cli kubectl rollout status deployment/web --timeout=120s

@@ -23,7 +23,9 @@ const WORKERS: usize = 4;
 fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow::Result<()> {
     let [start, deploy, scale] = blocks_of("one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work")?;
     let terminal = Terminal::new()?;
-    terminal.shell.paste(&start)?;
+    let [build, up] = start.into_steps()?;
+    terminal.check_quick_build(&build)?;
+    terminal.shell.enter(&up)?;
     let stack = started_stack()?;
 
     terminal.shell.paste(&deploy)?;

@@ -8,12 +8,13 @@ use std::{
     time::Duration,
 };
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
 use tempfile::TempDir;
 use trireme_testkit::{kubectl, poll};
 
 use crate::{
-    pages::{CHECKOUT, Shell, blocks_of},
+    pages::{CHECKOUT, Shell, Step, blocks_of},
     registry::{self, NGINX, Registries},
     scale::wait_for_balance,
     stack::{Stack, docker},
@@ -56,6 +57,24 @@ impl Terminal {
         })?;
 
         Ok(Self { shell, _directory: directory })
+    }
+
+    /// Checks that a `docker compose build` makes every image that `up` and `run` would otherwise build, and without
+    /// optimization. Compose only prints its plan, because the build needs a registry.
+    pub(crate) fn check_quick_build(&self, build: &Step) -> anyhow::Result<()> {
+        let plan: Value = serde_json::from_str(&self.shell.run(&format!("{} --print 2>/dev/null", build.command))?)?;
+        let targets = plan["target"].as_object().context("no targets")?;
+
+        let images = self.shell.run("docker compose --profile '*' config --images")?;
+        let images = Vec::from_iter(images.lines().filter(|image| image.starts_with("trireme.local/")));
+        ensure!(!images.is_empty(), "the stack has none of Trireme's images");
+
+        for image in images {
+            let target = targets.values().find(|target| target["tags"][0] == image);
+            let arguments = &target.with_context(|| format!("{image} is not built"))?["args"];
+            ensure!(arguments["TRIREME_PROFILE"] == "dev", "{image}: {arguments}");
+        }
+        Ok(())
     }
 }
 
@@ -109,8 +128,8 @@ fn the_start_page_opens_an_application_and_scales() -> anyhow::Result<()> {
     let terminal = Terminal::new()?;
     let shell = &terminal.shell;
 
-    let [profile, up, apply, why, trace] = start.into_steps()?;
-    shell.enter(&profile)?;
+    let [build, up, apply, why, trace] = start.into_steps()?;
+    terminal.check_quick_build(&build)?;
     shell.enter(&up)?;
     let stack = started_stack()?;
 
@@ -120,8 +139,11 @@ fn the_start_page_opens_an_application_and_scales() -> anyhow::Result<()> {
     ensure!(trace.contains("POST deployments"), "{trace}");
 
     let _docker_hub = DockerHub::start()?;
-    shell.paste(&kubeconfig)?;
-    let output = shell.paste(&application)?;
+    let nodes = shell.paste(&kubeconfig)?;
+    ensure!(nodes.contains("node-"), "{nodes}");
+
+    shell.paste(&application)?;
+    let output = shell.wait_for("curl --fail --silent --show-error --max-time 5 http://localhost:8080")?;
     ensure!(output.contains("Welcome to nginx!"), "{output}");
     stack.kubectl("delete deployment,service web nginx")?.ok()?;
 

@@ -5,13 +5,13 @@
 /// The pages that are checked, besides those in `docs/start`.
 pub(crate) const PAGES: [&str; 4] = [README, BACKUP, HISTORY, TEST_CLUSTERS];
 
-const README: &str = "README.md";
+pub(crate) const README: &str = "README.md";
 const BACKUP: &str = "docs/guides/backup.md";
 const HISTORY: &str = "docs/guides/history.md";
 const TEST_CLUSTERS: &str = "docs/guides/test-clusters.md";
-const COMPOSE: &str = "docs/start/compose.md";
+pub(crate) const COMPOSE: &str = "docs/start/compose.md";
 const INSTALL: &str = "docs/start/install.md";
-const KIND: &str = "docs/start/kind.md";
+pub(crate) const KIND: &str = "docs/start/kind.md";
 
 /// A test that runs blocks from a page.
 pub(crate) struct Test {
@@ -34,7 +34,7 @@ pub(crate) const TESTS: &[Test] = &[
         file: "compose/main_use.rs",
         name: "one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work",
         page: README,
-        blocks: &["echo TRIREME_PROFILE", "docker compose run --rm cli kubectl", "docker compose run --rm cli sh"],
+        blocks: &["docker compose build", "docker compose run --rm cli kubectl", "docker compose run --rm cli sh"],
     },
     Test {
         file: "e2e/manual/start.rs",
@@ -59,7 +59,7 @@ pub(crate) const TESTS: &[Test] = &[
         file: "compose/manual.rs",
         name: "the_start_page_opens_an_application_and_scales",
         page: COMPOSE,
-        blocks: &["echo TRIREME_PROFILE", "docker compose cp", "kubectl create", "docker compose up"],
+        blocks: &["docker compose build", "docker compose cp", "docker compose run", "docker compose up"],
     },
     Test {
         file: "e2e/manual/backup.rs",

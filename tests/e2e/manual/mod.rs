@@ -3,6 +3,7 @@
 mod backup;
 mod history;
 mod load;
+mod shells;
 mod start;
 mod test_clusters;
 
