@@ -39,12 +39,12 @@ ARG TRIREME_PROFILE=release
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     case "$TRIREME_PROFILE" in \
-        release) output=release ;; \
-        dev) output=debug ;; \
+        release) output=release option= ;; \
+        dev) output=debug option=--dev ;; \
         *) echo "TRIREME_PROFILE must be release or dev" >&2; exit 1 ;; \
     esac \
     && find . -path ./target -prune -o -type f -exec touch {} + \
-    && jobs=$(sh xtask/src/build-jobs.sh "$(nproc)") \
+    && jobs=$(sh xtask/src/build-jobs.sh $option "$(nproc)") \
     && TRIREME_REQUIRE_CONSOLE=1 cargo build --profile "$TRIREME_PROFILE" --locked --jobs "$jobs" --package trireme-cli --bin trireme \
     && install -D "target/$output/trireme" /programs/bin/trireme
 

@@ -1,8 +1,13 @@
 #!/bin/sh
-# build-jobs.sh CPUS [ROOT]: prints how many jobs of a release build fit into the available memory, and at most CPUS. A number in
-# $CARGO_BUILD_JOBS wins. It fails if the machine is too small for one job.
+# build-jobs.sh [--dev] CPUS [ROOT]: prints how many jobs of a release build, or of an unoptimized one, fit into the available memory,
+# and at most CPUS. A number in $CARGO_BUILD_JOBS wins. It fails if the machine is too small for one job.
 # The Dockerfile and xtask run it. Tests put their own proc and sys directories into ROOT.
 set -eu
+profile=release
+if [ "$1" = --dev ]; then
+    profile=dev
+    shift
+fi
 cpus=$1
 root=${2:-}
 
@@ -48,18 +53,24 @@ if [ -n "$total" ] && [ $((total + ${swap:-0})) -lt 2500 ]; then
     exit 1
 fi
 
-# The build's estimated peak is 2.8 GB with one job, 4.2 GB with two, 6.1 GB with four and 7.7 GB with eight.
+# A release build's estimated peak is 2.8 GB with one job, 4.2 GB with two, 6.1 GB with four and 7.7 GB with eight. An unoptimized
+# build takes two thirds of that with one job, so three quarters of each threshold leave a margin.
+percent=100
+if [ "$profile" = dev ]; then
+    percent=75
+fi
+
 memory=$({ limits; meminfo MemAvailable; } | sort -n | head -n 1)
 if [ -z "$memory" ]; then
     jobs=$cpus
-elif [ "$memory" -lt 5000 ]; then
+elif [ "$memory" -lt $((5000 * percent / 100)) ]; then
     jobs=1
-elif [ "$memory" -lt 7000 ]; then
+elif [ "$memory" -lt $((7000 * percent / 100)) ]; then
     jobs=2
-elif [ "$memory" -lt 9000 ]; then
+elif [ "$memory" -lt $((9000 * percent / 100)) ]; then
     jobs=4
 else
-    jobs=$((memory / 1100))
+    jobs=$((memory / (1100 * percent / 100)))
 fi
 
 if [ "$jobs" -lt "$cpus" ]; then

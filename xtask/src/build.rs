@@ -135,7 +135,8 @@ pub(crate) fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
         set_rustc_flag(&mut cargo, &format!("-Cprofile-use={}", recorded.display()));
     }
     let cpus = thread::available_parallelism().map_or(1, usize::from).to_string();
-    let jobs = output(&mut jobs_script(&cpus))?;
+    let is_optimized = profile != Profile::Dev || cargo.get_envs().any(|(name, _)| name == OPT_LEVEL_VAR);
+    let jobs = output(jobs_script().args((!is_optimized).then_some("--dev")).arg(&cpus))?;
     // Otherwise `build.jobs` in the user's configuration applies.
     if jobs.trim() != cpus {
         cargo.env("CARGO_BUILD_JOBS", jobs.trim());
@@ -151,9 +152,9 @@ pub(crate) fn set_rustc_flag(cargo: &mut Command, flag: &str) {
 }
 
 /// Prints how many jobs fit into the available memory. It is a script because the Dockerfile runs it too.
-fn jobs_script(cpus: &str) -> Command {
+fn jobs_script() -> Command {
     let mut script = command("sh");
-    script.args(["xtask/src/build-jobs.sh", cpus]);
+    script.arg("xtask/src/build-jobs.sh");
     script
 }
 
@@ -163,18 +164,20 @@ mod tests {
 
     use super::*;
 
-    fn jobs(cpus: &str, explicit: &str, files: &[(&str, &str)]) -> String {
-        try_jobs(cpus, explicit, files).unwrap()
+    fn jobs(arguments: &str, explicit: &str, files: &[(&str, &str)]) -> String {
+        try_jobs(arguments, explicit, files).unwrap()
     }
 
-    fn try_jobs(cpus: &str, explicit: &str, files: &[(&str, &str)]) -> anyhow::Result<String> {
+    fn try_jobs(arguments: &str, explicit: &str, files: &[(&str, &str)]) -> anyhow::Result<String> {
         let root = tempfile::tempdir().unwrap();
         for (path, content) in files {
             let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        Ok(output(jobs_script(cpus).arg(root.path()).env("CARGO_BUILD_JOBS", explicit))?.trim().to_owned())
+        let mut script = jobs_script();
+        script.args(arguments.split(' ')).arg(root.path()).env("CARGO_BUILD_JOBS", explicit);
+        Ok(output(&mut script)?.trim().to_owned())
     }
 
     fn meminfo(total_mib: u32, available_mib: u32) -> String {
@@ -196,6 +199,14 @@ mod tests {
             assert_eq!(jobs(cpus, "default", &files), expected, "{cpus} CPUs, {available} MiB");
         }
         assert_eq!(jobs("8", "", &[]), "8", "the memory is unknown");
+    }
+
+    #[test]
+    fn an_unoptimized_build_gets_more_jobs() {
+        for (available, release, dev) in [(3300, "1", "1"), (4000, "1", "2"), (5400, "2", "4"), (6900, "2", "8")] {
+            let files = [("proc/meminfo", &*meminfo(7900, available))];
+            assert_eq!([jobs("10", "", &files), jobs("--dev 10", "", &files)], [release, dev], "{available} MiB");
+        }
     }
 
     #[test]
