@@ -23,10 +23,13 @@ RUN --mount=type=cache,target=/go/pkg/mod \
 FROM registry.k8s.io/kubectl:v1.37.2 AS kubectl
 
 FROM rust:1.95.0-bookworm AS compiled
-# This comes first so that the two compilers run one after the other, and each has all the memory.
+RUN apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends rsync \
+    && rm -rf /var/lib/apt/lists/*
+# This precedes cargo so that the two compilers run one after the other, and each has all the memory.
 COPY --from=runtime /go/bin/ /programs/bin/
+COPY . /context/
 WORKDIR /src
-COPY . .
 # By default, as many jobs as fit into the available memory.
 ARG CARGO_BUILD_JOBS=default
 # A mirror of npm's registry, for the console's packages.
@@ -35,15 +38,16 @@ ARG NPM_CONFIG_REGISTRY
 ARG TRIREME_COMMIT
 # `release`, or `dev` for a build that compiles faster and runs slower.
 ARG TRIREME_PROFILE=release
-# Cargo detects changes by modification time, and a changed file from another clone can be older than the cache.
+# Cargo detects changes by modification time, which means nothing in a build context: a changed file from another clone can be older
+# than the cache. So the cache has its own copy of the sources, in which rsync rewrites only the files whose content differs.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/src/target \
+    --mount=type=cache,target=/src,sharing=locked \
     case "$TRIREME_PROFILE" in \
         release) output=release option= ;; \
         dev) output=debug option=--dev ;; \
         *) echo "TRIREME_PROFILE must be release or dev" >&2; exit 1 ;; \
     esac \
-    && find . -path ./target -prune -o -type f -exec touch {} + \
+    && rsync --recursive --links --checksum --delete --exclude=/target /context/ . \
     && jobs=$(sh xtask/src/build-jobs.sh $option "$(nproc)") \
     && TRIREME_REQUIRE_CONSOLE=1 cargo build --profile "$TRIREME_PROFILE" --locked --jobs "$jobs" --package trireme-cli --bin trireme \
     && install -D "target/$output/trireme" /programs/bin/trireme

@@ -1,6 +1,6 @@
 //! `cargo xtask dockerfile`: the Dockerfile's compile stages, on stand-in base images under the official names.
 
-use std::fs;
+use std::{fs, io::Write as _, path::Path, process::Command, time::SystemTime};
 
 use anyhow::{Context as _, ensure};
 
@@ -35,7 +35,7 @@ impl Options {
     }
 }
 
-/// Builds the node image from source and runs each binary that was compiled for it.
+/// Builds the node image from source, runs each binary that was compiled for it, and builds it again after an edit.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     setup::binaries(setup::requirements::DOCKER_BINARIES)?;
     tools::require_go("containerd")?;
@@ -44,10 +44,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     images::build_base(&docker)?;
     build_toolchain_image(&engine, options, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;
     build_toolchain_image(&engine, options, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
-    let mut build = images::build_command(&docker, "Dockerfile", "node", IMAGE);
-    build.args(["--progress=plain", &format!("--build-arg=TRIREME_COMMIT={COMMIT}")]);
-    build.args(options.dev.then_some("--build-arg=TRIREME_PROFILE=dev"));
-    execute(build.arg(paths::root()))?;
+    execute(&mut build_command(&engine, options, &paths::root()))?;
 
     let script =
         "trireme --version; trireme image export /tmp; containerd --version; containerd-shim-runc-v2 -v; ctr --version
@@ -56,6 +53,38 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     print!("{stdout}");
     let version = format!("trireme {} ({COMMIT})", env!("CARGO_PKG_VERSION"));
     ensure!(stdout.starts_with(&version), "the image has the wrong version");
+
+    check_rebuild(&engine, options)
+}
+
+fn build_command(engine: &Engine, options: &Options, context: &Path) -> Command {
+    let mut build = images::build_command(&|| engine.docker(), "Dockerfile", "node", IMAGE);
+    build.args(["--progress=plain", &format!("--build-arg=TRIREME_COMMIT={COMMIT}")]);
+    build.args(options.dev.then_some("--build-arg=TRIREME_PROFILE=dev")).arg(context);
+    build
+}
+
+/// Builds a copy of the checkout with one edit. Only the edited crate may be compiled, although its file is older than
+/// the cache and all other files are newer.
+fn check_rebuild(engine: &Engine, options: &Options) -> anyhow::Result<()> {
+    let clone = tempfile::tempdir()?;
+    for file in paths::source_files()? {
+        let copy = clone.path().join(&file);
+        fs::create_dir_all(copy.parent().context("no parent")?)?;
+        fs::copy(paths::root().join(&file), copy).with_context(|| file.display().to_string())?;
+    }
+
+    // The edit differs between runs, so that Docker has no layer for it.
+    let mut edited = fs::File::options().append(true).open(clone.path().join("cli/src/main.rs"))?;
+    writeln!(edited, "// {}", clone.path().display())?;
+    edited.set_modified(SystemTime::UNIX_EPOCH)?;
+
+    let build = build_command(engine, options, clone.path()).output()?;
+    let log = String::from_utf8_lossy(&build.stderr);
+    ensure!(build.status.success(), "the second build failed:\n{log}");
+
+    let compiled = Vec::from_iter(log.lines().filter_map(|line| line.split_once(" Compiling ")?.1.split(' ').next()));
+    ensure!(compiled == ["trireme-cli"], "an edit of trireme-cli compiled {compiled:?}");
     Ok(())
 }
 
