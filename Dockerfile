@@ -22,6 +22,7 @@ RUN --mount=type=cache,target=/go/pkg/mod \
 
 FROM registry.k8s.io/kubectl:v1.37.2 AS kubectl
 
+# The compilers run on Debian 12, so that a `trireme` copied out of an image also works on a host with that release's glibc.
 FROM rust:1.95.0-bookworm AS compiled
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends rsync \
@@ -57,8 +58,9 @@ COPY . /programs/
 
 FROM ${PROGRAMS} AS programs
 
+# Debian 12's nft crashes on a set that a newer nft has created, as a Pod on the host's network can.
 # wget runs the health checks. A new volume takes its owner from the directory that it is mounted on.
-FROM debian:bookworm-slim AS base
+FROM debian:trixie-slim AS base
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends ca-certificates wget \
     && rm -rf /var/lib/apt/lists/* \

@@ -446,6 +446,7 @@ services:
 
   # The database of the recorder and the cloud-controller.
   postgres:
+    # Existing volumes need this major version, and their indexes need the collations of this Debian release's glibc.
     image: postgres:17.9-bookworm
     environment:
       POSTGRES_USER: trireme

@@ -1,7 +1,7 @@
 # Stand-ins for the third-party images of docker-compose.yml and the Dockerfile, for machines without a registry: the same
 # binaries from Debian packages and Go modules. xtask tags them with the official names.
 
-FROM debian:bookworm-slim AS base
+FROM debian:trixie-slim AS base
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends haproxy nats-server wget \
     && rm -rf /var/lib/apt/lists/*
@@ -19,6 +19,7 @@ COPY bin/jaeger /cmd/jaeger/jaeger-linux
 USER 10001
 ENTRYPOINT ["/cmd/jaeger/jaeger-linux"]
 
+# Debian 12, as in the official image. Debian 13's PostgreSQL could not open the volumes that this one has written.
 FROM debian:bookworm-slim AS postgres
 RUN mkdir /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
     && apt-get update -qq \

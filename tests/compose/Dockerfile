@@ -1,6 +1,6 @@
 # Real binaries for the tests, from Debian's packages.
 
-FROM debian:bookworm-slim AS registry
+FROM debian:trixie-slim AS registry
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends apache2-utils docker-registry nginx \
     && rm -rf /var/lib/apt/lists/* \

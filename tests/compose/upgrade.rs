@@ -71,6 +71,15 @@ fn volumes_of_4a31a68_start_with_all_their_data() -> anyhow::Result<()> {
     })
 }
 
+/// The archives hold a dump instead of PostgreSQL's files, so they would not show that another major version refuses
+/// those files, or that another glibc has another version of their collation.
+#[test]
+fn postgres_keeps_its_major_version_and_its_glibc() -> anyhow::Result<()> {
+    let images = Stack::new()?.compose(&["config", "--images"])?;
+    assert!(images.lines().any(|image| image.starts_with("postgres:17.") && image.ends_with("-bookworm")), "{images}");
+    Ok(())
+}
+
 /// The path of a release's archive in a container.
 struct Archive(String);
 
@@ -121,6 +130,6 @@ impl Archive {
         let fixtures = format!("--volume={FIXTURES}:/fixtures:ro");
         let mut run = vec!["run", "--rm", "--network=none", &fixtures];
         run.extend(mounts.iter().map(String::as_str));
-        docker(&[&run[..], &["debian:bookworm-slim", "tar", "--file", &self.0], arguments].concat())
+        docker(&[&run[..], &["debian:trixie-slim", "tar", "--file", &self.0], arguments].concat())
     }
 }

@@ -43,7 +43,7 @@ fn check_settings(release: Release) -> anyhow::Result<()> {
     let ipv6 = cluster.run("kubectl get service web -o 'jsonpath={.spec.clusterIPs[1]}'")?;
     cluster.until(&format!("docker exec set-control-plane curl --silent --max-time 5 'http://[{ipv6}]/'"), "web-")?;
 
-    cluster.run("docker tag debian:bookworm-slim example.test/own:1 && kind load docker-image example.test/own:1")?;
+    cluster.run("docker tag debian:trixie-slim example.test/own:1 && kind load docker-image example.test/own:1")?;
     cluster.run("kubectl run own --image=example.test/own:1 --restart=Never -- echo loaded")?;
     cluster.until("kubectl logs own", "loaded")
 }

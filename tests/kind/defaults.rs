@@ -18,7 +18,7 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
   containers:
     - name: database
-      image: debian:bookworm-slim
+      image: debian:trixie-slim
       command: [sh, -c, 'mkdir -pm 700 /data/files; stat --format mode=%a. /data/files']
       volumeMounts: [{name: data, mountPath: /data}]
 ";
@@ -33,7 +33,7 @@ fn registries_and_volumes_behave_as_with_kinds_own_image() -> anyhow::Result<()>
     cluster.pipe("[host.'http://127.0.0.1:5002']", &hosts)?;
     cluster.until(&format!("docker exec {NODE} crictl pull localhost:5001/app 2>&1 || true"), "127.0.0.1:5002")?;
 
-    cluster.run("kind load docker-image debian:bookworm-slim")?;
+    cluster.run("kind load docker-image debian:trixie-slim")?;
     for _ in 0..2 {
         cluster.pipe(DATABASE, "kubectl apply -f -")?;
         cluster.until("kubectl logs database", "mode=")?;

@@ -41,7 +41,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     tools::require_go("containerd")?;
     let engine = start_build_engine(options.memory_bytes())?;
     let docker = || engine.docker();
-    images::build_base(&docker)?;
+    images::build_base(&docker, images::DEBIAN_13)?;
+    images::build_base(&docker, images::DEBIAN_12)?;
     build_toolchain_image(&engine, options, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;
     build_toolchain_image(&engine, options, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
     execute(&mut build_command(&engine, options, &paths::root()))?;

@@ -13,8 +13,10 @@ use crate::{
     tools,
 };
 
-/// The Debian base image of all the others.
-const BASE: &str = "debian:bookworm-slim";
+/// The Debian release of the images that run Trireme, and of most stand-ins.
+pub(super) const DEBIAN_13: &str = "trixie";
+/// The Debian release of PostgreSQL and of the compilers.
+pub(super) const DEBIAN_12: &str = "bookworm";
 pub(super) const STAND_IN_FILE: &str = "images/stand-ins/Dockerfile";
 /// The repositories of third-party images, and the targets of `images/stand-ins/Dockerfile` that stand in for them.
 const STAND_INS: &[(&str, &str)] =
@@ -57,7 +59,8 @@ fn build_all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let context = paths::target().join("compose");
     stage(&context, &build::tested_binaries(), &[tools::CRICTL, tools::JAEGER])?;
     fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
-    build_base(docker)?;
+    build_base(docker, DEBIAN_13)?;
+    build_base(docker, DEBIAN_12)?;
     build_from_binaries(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
     let file = paths::root().join("docker-compose.yml");
     let config = output(docker().args(["compose", "--file"]).arg(&file).args(["config", "--format=json"]))?;
@@ -134,15 +137,16 @@ pub(super) fn stage<'a>(
     execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))
 }
 
-/// Builds the Debian base image from Debian's packages.
-pub(super) fn build_base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
-    if docker().args(["image", "inspect", BASE]).output()?.status.success() {
+/// Builds the base image of a Debian release from its packages.
+pub(super) fn build_base(docker: &dyn Fn() -> Command, release: &str) -> anyhow::Result<()> {
+    let image = format!("debian:{release}-slim");
+    if docker().args(["image", "inspect", &image]).output()?.status.success() {
         return Ok(());
     }
-    println!("images: {BASE}");
+    println!("images: {image}");
     let directory = tempfile::tempdir()?;
     let (root, archive) = (directory.path().join("root"), directory.path().join("root.tar"));
-    output(command("debootstrap").args(["--variant=minbase", "bookworm"]).arg(&root))?;
+    output(command("debootstrap").args(["--variant=minbase", release]).arg(&root))?;
     // As in Debian's official images, packages do not start their services on installation, and apt keeps no cache.
     let policy = root.join("usr/sbin/policy-rc.d");
     fs::write(&policy, "#!/bin/sh\nexit 101\n").with_context(|| policy.display().to_string())?;
@@ -153,5 +157,5 @@ pub(super) fn build_base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     )?;
     execute(command("chroot").arg(&root).args(["apt-get", "clean"]))?;
     execute(command("tar").arg("--create").arg("--file").arg(&archive).arg("--directory").arg(&root).arg("."))?;
-    output(docker().arg("import").arg(&archive).arg(BASE)).map(drop)
+    output(docker().arg("import").arg(&archive).arg(image)).map(drop)
 }

@@ -100,7 +100,7 @@ fn build_image(docker: &dyn Fn() -> Command, profile: Profile, extra: &[GoBinary
     let context = paths::target().join("kind");
     images::stage(&context, &profile.directory(), TOOLS.iter().chain(extra))?;
     execute(command("cp").args(["--recursive", "--parents", "--preserve=mode", "images/kind"]).arg(&context))?;
-    images::build_base(docker)?;
+    images::build_base(docker, images::DEBIAN_13)?;
     for name in ["kubectl", "coredns"] {
         build_from_binaries(docker, STAND_IN_FILE, name, &images::dockerfile_base(name)?, &context)?;
     }
