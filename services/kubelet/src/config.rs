@@ -59,6 +59,8 @@ pub struct Config {
     pub provider_id: Option<String>,
     /// Directory of Pods and their volumes.
     pub root_dir: PathBuf,
+    /// A Docker configuration with registry logins for all Pods, besides the one in the root directory.
+    pub(crate) docker_config: Option<PathBuf>,
     /// Directory of local-path volumes.
     pub local_path_dir: Option<PathBuf>,
     /// Directory of container logs.
@@ -270,6 +272,7 @@ impl Config {
             host_paths: HostPaths::default(),
             allocatable: Vec::new(),
             devices: None,
+            docker_config: None,
             device_health: None,
             claims: None,
             eviction: settings.eviction()?,

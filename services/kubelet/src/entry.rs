@@ -22,6 +22,9 @@ struct CommandLine {
     /// Where this node has a standard path that hostPath volumes name, such as /var/log/pods=/srv/logs. Repeatable
     #[arg(long, value_name = "STANDARD=ACTUAL")]
     host_path: Vec<Mapping>,
+    /// Docker configuration with registry logins for all Pods, besides the config.json in --root-dir. It may be absent
+    #[arg(long, value_name = "FILE")]
+    docker_config: Option<std::path::PathBuf>,
     /// Offer Pods at most this much cpu or memory, and reserve the rest of the machine. Repeatable
     #[arg(long, value_name = "RESOURCE=AMOUNT", value_parser = parse_allocatable)]
     allocatable: Vec<(String, Quantity)>,
@@ -44,13 +47,15 @@ fn parse_allocatable(text: &str) -> Result<(String, Quantity), &'static str> {
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let CommandLine { flags, field_flags, agent_command, host_path, allocatable, table_suffix } =
+    let CommandLine { flags, field_flags, agent_command, host_path, docker_config, allocatable, table_suffix } =
         match trireme_flags::parse(trireme_flags::Component::Kubelet) {
             Ok(line) => line,
             Err(error) => return report_startup_error("kubelet", &error.into()),
         };
     let config = match Config::resolve_with(&flags, field_flags) {
-        Ok(config) => Config { allocatable, table_suffix, ..config.with_host_paths(HostPaths::new(host_path)) },
+        Ok(config) => {
+            Config { allocatable, table_suffix, docker_config, ..config.with_host_paths(HostPaths::new(host_path)) }
+        }
         Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let launcher = Launcher::new("kubelet", flags.common).instance(config.node_name.clone());

@@ -87,6 +87,7 @@ use host::Host;
 use k8s_openapi::api::core::v1::Service;
 use manager::FromRuntime;
 use pod::images::Puller;
+use pod::images::node_logins::NodeLogins;
 use pod::images::records::Records;
 use pod::spec::dns::Resolver;
 use pod::status::reporter::Reporter;
@@ -193,8 +194,9 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let polling = device_health::poll(config.claims.clone(), devices.clone(), health_tx, changed.clone());
     context.tasks.spawn_until_shutdown("device health", OnPanic::Shutdown, polling);
     config.device_health = Some(health);
+    let node_logins = NodeLogins::new(&config.root_dir, config.docker_config.clone());
     let host = Arc::new(Host {
-        puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records),
+        puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records).with_node_logins(node_logins),
         reporter: Reporter::start(api.pods.clone()),
         resolver: Resolver {
             cluster_dns: config.cluster_dns.clone(),

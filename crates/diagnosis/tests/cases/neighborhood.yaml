@@ -186,6 +186,28 @@ cases:
     metadata: *p
     spec: *plain
     status: {phase: Pending, containerStatuses: [{name: c, image: "a:1", state: {waiting: {reason: ErrImagePull, message: "failed to pull and unpack image: no match for platform in manifest: not found"}}}]}
+- about: the registry limits the rate of pulls
+  why: Pod/default/p
+  answer: image ErrImagePull
+  says: ["limits the rate of pulls"]
+  omits: [check the image name]
+  objects:
+  - kind: Pod
+    metadata: *p
+    spec: *plain
+    status: {phase: Pending, containerStatuses: [{name: c, image: "a:1", state: {waiting: {reason: ErrImagePull, message: "failed to pull and unpack image: unexpected status code: 429 Too Many Requests - Server message: toomanyrequests: You have reached your pull rate limit"}}}]}
+- about: a pull is queued behind another
+  why: Pod/default/p
+  answer: image Pulling
+  says: ["waits for that of large:1"]
+  omits: [which its node is pulling]
+  objects:
+  - kind: Pod
+    metadata: *p
+    spec: *plain
+    status: {phase: Pending, containerStatuses: [{name: c, image: "a:1", state: {waiting: {reason: ContainerCreating}}}]}
+  - {kind: Event, metadata: {name: e1, namespace: default, uid: e1}, involvedObject: {kind: Pod, namespace: default, name: p, uid: p}, reason: Pulling, message: 'Pulling image "a:1"', lastTimestamp: "2026-01-01T00:50:00Z"}
+  - {kind: Event, metadata: {name: e2, namespace: default, uid: e2}, involvedObject: {kind: Pod, namespace: default, name: p, uid: p}, reason: PullQueued, message: 'The pull of image "a:1" waits for that of large:1', lastTimestamp: "2026-01-01T00:50:02Z"}
 - about: idle objects that nothing uses
   why: /default/
   scan: []

@@ -75,6 +75,9 @@ fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, 
         _ if mentions(message, &["no match for platform", "no matching manifest for", "no image found in"]) => finding
             .because(&format!("The image exists, but not for its node's architecture{architecture}."))
             .next("build the image for that architecture, or choose another node with the label kubernetes.io/arch"),
+        _ if mentions(message, &["429 Too Many Requests", "toomanyrequests"]) => finding
+            .because("The registry limits the rate of pulls, usually most of all for anonymous ones.")
+            .next("log in to the registry with a Secret in spec.imagePullSecrets, or use a mirror"),
         "Always" if is_present => finding
             .because("Its node has the image, but imagePullPolicy is Always, the default for the tag latest.")
             .next(format!("set {field}.imagePullPolicy to IfNotPresent, or use another tag")),

@@ -64,6 +64,17 @@ pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Finding> {
     if facts.events(pod, &["Pulled", "Failed"]).any(ends_pull) {
         return None;
     }
+
+    // The kubelet reports `Pulling` again when a queued pull gets its turn.
+    let queued = facts.latest_event(pod, &["PullQueued"]);
+    if let Some(queued) = queued.filter(|queued| queued.event_last_seen() > event.event_last_seen()) {
+        let sentence = format!("{pod} is waiting for its node to finish another pull. {}.", queued.note());
+        let finding = Finding::new(Component::Image, Reason::Pulling, sentence).since(event.event_last_seen());
+        let advice =
+            "wait for that pull, or let the kubelet pull several images at once with --serialize-image-pulls=false";
+        return Some(finding.event(queued).normal_for(facts, PULL_SECS).next(advice));
+    }
+
     let sentence = format!("{pod} is waiting for the image {image}, which its node is pulling.");
     let finding = Finding::new(Component::Image, Reason::Pulling, sentence).since(event.event_last_seen()).event(event);
     Some(finding.normal_for(facts, PULL_SECS).next("check the image size and the node's connection to the registry"))

@@ -1,4 +1,4 @@
-//! Registry credentials from pull Secrets.
+//! Registry credentials from pull Secrets, and from the node's Docker configuration.
 //!
 //! A credential must reach only its own registry, so host names are matched label by label, as in upstream's keyring.
 
@@ -18,7 +18,7 @@ pub struct Credential {
     user: String,
     password: String,
     email: String,
-    /// The namespace, name and UID of the Secret.
+    /// The namespace, name and UID of the Secret. They are empty for a login of the node.
     pub(super) secret: (String, String, String),
 }
 
@@ -48,6 +48,10 @@ impl Credential {
         pb::AuthConfig { username: self.user.clone(), password: self.password.clone(), ..Default::default() }
     }
 
+    pub(super) fn is_from_secret(&self) -> bool {
+        !self.secret.1.is_empty()
+    }
+
     /// The hash for pull records. As upstream, it covers the JSON of the non-empty fields.
     pub fn hash(&self) -> String {
         let fields = [("username", &self.user), ("password", &self.password), ("email", &self.email)];
@@ -71,12 +75,27 @@ impl Keyring {
             Some("kubernetes.io/dockercfg") => data(".dockercfg").map(serde_json::from_slice),
             _ => None,
         };
-        // The parser's message may quote a password (CVE-2020-8564).
-        let position = |error: serde_json::Error| format!("invalid at line {} column {}", error.line(), error.column());
         let entries = entries.transpose().map_err(position)?.unwrap_or_default();
         let metadata = &secret.metadata;
         let text = |part: &Option<String>| part.clone().unwrap_or_default();
         let source = (text(&metadata.namespace), text(&metadata.name), text(&metadata.uid));
+        self.add_entries(entries, &source)
+    }
+
+    /// Adds the logins of the node's `config.json`.
+    pub(super) fn add_docker_config(&mut self, contents: &[u8]) -> Result<(), String> {
+        let mut entries = serde_json::from_slice::<DockerConfig>(contents).map_err(position)?.auths;
+
+        // An entry whose login is in a credential store has none here, and would replace the anonymous pull.
+        entries.retain(|_, entry| !entry.auth.is_empty() || !entry.username.is_empty());
+        self.add_entries(entries, &Default::default())
+    }
+
+    fn add_entries(
+        &mut self,
+        entries: BTreeMap<String, Entry>,
+        source: &(String, String, String),
+    ) -> Result<(), String> {
         for (server, entry) in entries {
             let credential = entry.credential(source.clone())?;
             if let Some(key) = registry_key(&server) {
@@ -114,6 +133,11 @@ impl Entry {
         }
         Ok(Credential { user, password, email: self.email, secret })
     }
+}
+
+/// Describes a parser's error without its message, which may quote a password (CVE-2020-8564).
+fn position(error: serde_json::Error) -> String {
+    format!("invalid at line {} column {}", error.line(), error.column())
 }
 
 /// Normalizes a server name of a Docker configuration to host, port and path.

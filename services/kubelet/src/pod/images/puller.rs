@@ -1,6 +1,8 @@
 //! Pulls images according to their pull policy, with credentials and backoff.
 
 use super::keyring::{Credential, Keyring, repository};
+use super::node_logins::NodeLogins;
+use super::queue::{Pull, Queue};
 use super::records::Records;
 use crate::api::{Events, Objects};
 use crate::cri::Cri;
@@ -13,7 +15,6 @@ use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::Semaphore;
 use trireme_proto::runtime::v1 as pb;
 
 /// The pull backoffs and last errors of one Pod.
@@ -29,7 +30,8 @@ pub struct Puller {
     cri: Cri,
     objects: Arc<dyn Objects>,
     events: Arc<dyn Events>,
-    parallelism: Arc<Semaphore>,
+    queue: Arc<Queue>,
+    node_logins: NodeLogins,
     records: Arc<Records>,
 }
 
@@ -49,7 +51,19 @@ impl Puller {
         parallelism: usize,
         records: Arc<Records>,
     ) -> Self {
-        Self { cri, objects, events, parallelism: Arc::new(Semaphore::new(parallelism.max(1))), records }
+        Self {
+            cri,
+            objects,
+            events,
+            queue: Arc::new(Queue::new(parallelism)),
+            node_logins: NodeLogins::default(),
+            records,
+        }
+    }
+
+    /// Also uses these logins, for every Pod.
+    pub(crate) fn with_node_logins(self, node_logins: NodeLogins) -> Self {
+        Self { node_logins, ..self }
     }
 
     /// Ensures that a container's image is present, according to its pull policy.
@@ -158,7 +172,13 @@ impl Puller {
         event(false, "Pulling", format!("Pulling image \"{requested}\""));
         let queued = Instant::now();
         let pull = async {
-            let _permit = self.parallelism.acquire().await;
+            let own = Pull { namespace: crate::model::view::namespace(pod).to_owned(), image: requested.to_owned() };
+            let turn =
+                self.queue.wait(own.clone(), |ahead| event(false, "PullQueued", queued_message(&own, ahead))).await;
+            if turn.has_waited {
+                event(false, "Pulling", format!("Pulling image \"{requested}\""));
+            }
+
             let started = Instant::now();
             (started, self.try_credentials(image, credentials, sandbox).await)
         };
@@ -223,7 +243,7 @@ impl Puller {
         Err(errors.pop().unwrap_or(Error::Cancelled))
     }
 
-    /// The credentials for an image in the Pod's pull Secrets.
+    /// The credentials for an image: first those in the Pod's pull Secrets, then the node's.
     async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Credential> {
         let names = crate::model::view::spec(pod).image_pull_secrets.as_deref().unwrap_or_default();
         let (mut keyring, mut missing) = (Keyring::default(), Vec::new());
@@ -247,8 +267,17 @@ impl Puller {
             );
             self.events.pod(pod, None, true, "FailedToRetrieveImagePullSecret", message);
         }
-        keyring.lookup(&repository(image))
+        let repository = repository(image);
+        let mut credentials = keyring.lookup(&repository);
+        credentials.extend(self.node_logins.lookup(&repository).await);
+        credentials
     }
+}
+
+/// The images of another namespace are not this Pod's business.
+fn queued_message(own: &Pull, ahead: &Pull) -> String {
+    let other = if ahead.namespace == own.namespace { &ahead.image } else { "an image of another namespace" };
+    format!("The pull of image \"{}\" waits for that of {other}", own.image)
 }
 
 fn classify(image: &str, error: &Error) -> (&'static str, String) {
@@ -288,9 +317,7 @@ fn with_default_tag(image: &str) -> Result<String, &'static str> {
 
 impl std::fmt::Debug for Puller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Puller")
-            .field("available_permits", &self.parallelism.available_permits())
-            .finish_non_exhaustive()
+        f.debug_struct("Puller").field("queue", &self.queue).finish_non_exhaustive()
     }
 }
 

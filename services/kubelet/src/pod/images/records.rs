@@ -179,10 +179,10 @@ impl Records {
         Ok(())
     }
 
-    /// Records a successful pull. Without a credential, every Pod may use the image.
+    /// Records a successful pull. Unless its credential is from a Secret, every Pod may use the image.
     pub fn pulled(&self, image: &str, image_ref: &str, credential: Option<&Credential>) {
         let mut in_progress = self.in_progress.lock();
-        let pull_credentials = match credential {
+        let pull_credentials = match credential.filter(|credential| credential.is_from_secret()) {
             Some(credential) => PullCredentials {
                 kubernetes_secrets: vec![PullSecret::from_credential(credential)],
                 ..PullCredentials::default()
@@ -237,7 +237,9 @@ impl Records {
         if secrets.is_empty() {
             return true;
         }
-        for candidate in credentials().iter().map(PullSecret::from_credential) {
+        for candidate in
+            credentials().iter().filter(|credential| credential.is_from_secret()).map(PullSecret::from_credential)
+        {
             let hash_matches = secrets.iter().any(|secret| secret.credential_hash == candidate.credential_hash);
             let same_secret = secrets.iter().find(|secret| secret.is_same_secret(&candidate));
             if !hash_matches && same_secret.is_none() {
