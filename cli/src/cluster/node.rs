@@ -12,11 +12,12 @@ use trireme_machine::{errors::Errors, images, inventory, process::Processes, tea
 use super::node_pool::NodePool;
 use crate::{
     ui::terminal,
-    up::{container, supervise},
+    up::{
+        container::{self, CONTAINERD_SOCKET},
+        supervise,
+    },
 };
 
-/// containerd's default socket, where its clients look for it.
-const SOCKET: &str = "/run/containerd/containerd.sock";
 /// The resolver for Pods that use the node's (`dnsPolicy: Default`). This container's own resolver listens on loopback,
 /// which Pods cannot reach.
 const RESOLV_CONF: &str = "nameserver 10.96.0.10\n";
@@ -64,6 +65,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(target) = &options.kubelet_dir {
         container::bind_mount(&directory.join("kubelet"), target)?;
     }
+    container::link_node_directory(&directory)?;
     container::share_mounts()?;
     container::delegate_cgroups()?;
     container::assign_address(address)?;
@@ -88,13 +90,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         if spec.is_disabled("containerd") {
             return Ok(());
         }
-        images::Catalog::open(&loaded, &archives)?.import(&directory, SOCKET.as_ref())?;
-        images::pool::serve(loaded, &directory, SOCKET.as_ref())
+        images::Catalog::open(&loaded, &archives)?.import(&directory, CONTAINERD_SOCKET.as_ref())?;
+        images::pool::serve(loaded, &directory, CONTAINERD_SOCKET.as_ref())
     };
     let (_, prepared) = supervise::run(&processes, supervision::submit_node(&processes, plan, import_images)?)?;
     // Pods are stopped, as on a machine that shuts down.
     let mut errors = Errors::default();
-    teardown::stop_processes(&processes, |_| Some(SOCKET.into()), false, &mut errors);
+    teardown::stop_processes(&processes, |_| Some(CONTAINERD_SOCKET.into()), false, &mut errors);
     if let Err(error) = errors.into_result() {
         eprintln!("warning: {error:#}");
     }
@@ -120,7 +122,7 @@ fn inspect(options: &Options, name: &str, address: Ipv4Addr, directory: PathBuf)
     machine.pki.clone_from(&options.pki);
     let resolv_conf = directory.join("resolv.conf");
     std::fs::write(&resolv_conf, RESOLV_CONF).with_context(|| resolv_conf.display().to_string())?;
-    let mut node = Node::new(name.to_owned(), address, directory, SOCKET.into(), "/trireme".to_owned());
+    let mut node = Node::new(name.to_owned(), address, directory, CONTAINERD_SOCKET.into(), "/trireme".to_owned());
     node.kubelet_dir = options.kubelet_dir.clone().unwrap_or(node.kubelet_dir);
     node.resolv_conf = Some(resolv_conf);
     trireme_machine::planning::prepare_runtime(&mut node)?;

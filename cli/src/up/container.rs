@@ -12,6 +12,17 @@ use nix::mount::{MsFlags, mount};
 use trireme_machine::{host, process::POLL_INTERVAL};
 use trireme_netlink::Netlink;
 
+/// containerd's default socket, where its clients look for it.
+pub(crate) const CONTAINERD_SOCKET: &str = "/run/containerd/containerd.sock";
+/// Leads commands in a node's container to that node's directory.
+pub(crate) const NODE_DIRECTORY_LINK: &str = "/run/trireme-node";
+
+/// Creates [`NODE_DIRECTORY_LINK`]. A restarted container still has the link to its previous node.
+pub(crate) fn link_node_directory(directory: &Path) -> anyhow::Result<()> {
+    trireme_machine::state::if_exists(NODE_DIRECTORY_LINK.as_ref(), fs::remove_file)?;
+    std::os::unix::fs::symlink(directory, NODE_DIRECTORY_LINK).context(NODE_DIRECTORY_LINK)
+}
+
 /// Where cgroups are mounted.
 const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 /// How long other processes may take to leave this container's own cgroup.

@@ -1,6 +1,7 @@
 //! `trireme image`.
 
 mod docker;
+mod stored;
 
 use std::{
     fs::{self, File},
@@ -18,7 +19,7 @@ use trireme_machine::{
 
 use crate::{
     rootless::Namespaces,
-    ui::{kubeconfig, state_dir, terminal},
+    ui::{kubeconfig, output::Output, state_dir, terminal},
 };
 
 /// The subcommands of `trireme image`.
@@ -29,6 +30,26 @@ pub(crate) enum Command {
     /// The target is the cluster running in ./.trireme, or else the Docker Compose cluster, or else that of kubectl's
     /// current context.
     Load(Load),
+    /// Lists the images of this machine's nodes.
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        cluster: stored::Cluster,
+        /// Output format.
+        #[arg(short, long, value_enum, default_value_t = Output::Text)]
+        output: Output,
+    },
+    /// Removes images from this machine's nodes, unless a Pod uses one of them.
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// The name or the ID of an image.
+        #[arg(required = true, value_name = "NAME|ID")]
+        images: Vec<String>,
+        #[command(flatten)]
+        cluster: stored::Cluster,
+    },
+    /// Removes the images that no Pod uses, except for the built-in and the loaded ones.
+    Prune(stored::Cluster),
     /// Writes the built-in pause and echo images to a directory as OCI archives.
     Export {
         /// The directory, which is created if necessary.
@@ -56,6 +77,9 @@ pub(crate) struct Load {
 pub(crate) fn run(command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Export { directory } => export(directory).with_context(|| directory.display().to_string()),
+        Command::List { cluster, output } => cluster.list(*output),
+        Command::Remove { images, cluster } => cluster.remove(images),
+        Command::Prune(cluster) => cluster.prune(),
         Command::Load(options) => {
             let target = Target::find(options)?;
             for image in &options.images {

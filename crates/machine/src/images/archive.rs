@@ -213,7 +213,7 @@ fn oci_name(annotations: &Value) -> Option<&str> {
 }
 
 /// The full reference that a runtime looks up for a Pod's `image`.
-fn normalize(name: &str) -> String {
+pub(super) fn normalize(name: &str) -> String {
     let is_registry = |host: &str| host.contains(['.', ':']) || host == "localhost" || host != host.to_lowercase();
     let (registry, path) = match name.split_once('/') {
         Some(("index.docker.io", path)) => ("docker.io", path),

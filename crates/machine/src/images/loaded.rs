@@ -73,6 +73,21 @@ impl LoadedImages {
         Ok(())
     }
 
+    /// Deletes the archives all of whose images are among `removed`. The caller holds the directory's lock. Returns the
+    /// names that another archive still has, because it has further images.
+    pub(super) fn forget(&self, removed: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
+        let mut still_stored = BTreeSet::new();
+        for path in self.archives()? {
+            let Ok(references) = Contents::of_file(&path).map(|contents| contents.references()) else { continue };
+            if !references.is_empty() && references.is_subset(removed) {
+                fs::remove_file(&path).with_context(|| path.display().to_string())?;
+            } else {
+                still_stored.extend(references.intersection(removed).cloned());
+            }
+        }
+        Ok(still_stored)
+    }
+
     /// The archives, oldest first.
     pub(super) fn archives(&self) -> anyhow::Result<Vec<PathBuf>> {
         Ok(state::if_exists(&self.directory, |it| super::files_ending_in(it, &[".tar"]))?.unwrap_or_default())
