@@ -1,4 +1,4 @@
-//! Finds the commit and the level of optimization that `trireme --version` reports.
+//! Finds the commit and the level of optimization that `trireme --version` reports, and whether the console was built.
 
 #[path = "build/commit.rs"]
 mod commit;
@@ -17,5 +17,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rustc-env=TRIREME_BUILT_COMMIT={}", commit.unwrap_or_default());
     println!("cargo:rustc-env=TRIREME_VERSION_TEXT={number} ({})", commit.unwrap_or("unknown commit"));
     println!("cargo:rustc-env=TRIREME_OPT_LEVEL={}", env::var("OPT_LEVEL")?);
+    println!("cargo:rustc-env=TRIREME_HAS_CONSOLE={}", env::var("DEP_TRIREME_CONSOLE_HAS_PAGES")?);
     Ok(())
 }

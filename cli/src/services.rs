@@ -17,6 +17,7 @@ const SERVICES: &[(&str, Main)] = &[
     ("trireme-proxy", trireme_proxy::main),
     ("trireme-recorder", trireme_recorder::main),
     ("trireme-scheduler", trireme_scheduler::main),
+    ("trireme-simulator", trireme_simulator::main),
     ("trireme-store", trireme_store::main),
 ];
 

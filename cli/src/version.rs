@@ -8,6 +8,11 @@ use serde::Serialize;
 /// Such as `0.1.3 (0123456789ab)`. The build script composes it.
 pub(crate) const TEXT: &str = env!("TRIREME_VERSION_TEXT");
 
+/// Whether the web console's pages are built in. A build without access to npm's registry lacks them.
+pub(crate) fn has_console() -> bool {
+    env!("TRIREME_HAS_CONSOLE") == "true"
+}
+
 /// Warns of a build that is quick to compile and slow to run.
 pub(crate) fn optimization_note() -> Option<&'static str> {
     (env!("TRIREME_OPT_LEVEL") == "0").then_some(

@@ -1,8 +1,9 @@
 //! The caller's umask and capabilities. Whatever the umask, other users cannot write a cluster's files, and containers
 //! can read theirs.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
+use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, installed, kubectl, trireme_binary};
 
 use crate::host::{isolate, sh};
@@ -54,12 +55,42 @@ fn root_without_capabilities_is_refused_before_anything_is_recorded() -> anyhow:
 
     let refusal = trireme("up")?;
     assert_eq!(refusal.code, 1);
-    for text in ["CAP_NET_ADMIN and CAP_SYS_ADMIN", "--privileged", "--nodes 0"] {
+    for text in ["CAP_NET_ADMIN and CAP_SYS_ADMIN", "--privileged", "--simulated-nodes", "--nodes 0"] {
         assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
     }
 
-    for command in ["up --nodes 0 --only store,apiserver", "down", "delete --yes"] {
+    trireme("up --nodes 0 --only store,apiserver")?.ok()?;
+
+    // Release 0.1.4 recorded the node before it failed.
+    let file = cluster.state().join("instance.json");
+    let mut instance: Value = serde_json::from_slice(&fs::read(&file)?)?;
+    instance["nodes"] = json!({"1": true});
+    fs::write(file, instance.to_string())?;
+
+    for command in ["down", "delete --yes"] {
         trireme(command)?.ok()?;
     }
+    Ok(())
+}
+
+#[test]
+fn every_missing_feature_of_the_kernel_is_named_before_anything_is_recorded() -> anyhow::Result<()> {
+    let cluster = Cluster::new(Options::default())?;
+    let directory = tempfile::tempdir()?;
+    let nft = directory.path().join("nft");
+    fs::write(&nft, "#!/bin/sh\ncase $1 in *numgen*) exit 1;; esac\n")?;
+
+    let refusal = sh(&format!(
+        "chmod +x {nft}; ! PATH={directory}:$PATH unshare --mount sh -ec \
+        'mount -t tmpfs -o ro none /sys/fs/cgroup; {trireme} up --state-dir {state}' 2>&1",
+        nft = nft.display(),
+        directory = directory.path().display(),
+        trireme = trireme_binary()?.display(),
+        state = cluster.state().display(),
+    ))?;
+    for text in ["modprobe -a nft_numgen", "/sys/fs/cgroup is missing or read-only", "--simulated-nodes"] {
+        assert!(refusal.contains(text), "{refusal}");
+    }
+    assert!(!cluster.state().join("instance.json").exists());
     Ok(())
 }

@@ -50,6 +50,12 @@ pub(crate) const TESTS: &[Test] = &[
     },
     Test {
         file: "e2e/manual/start.rs",
+        name: "simulated_nodes_need_no_privilege",
+        page: "docs/start/up.md",
+        blocks: &["trireme up --simulated-nodes"],
+    },
+    Test {
+        file: "e2e/manual/start.rs",
         name: "the_quick_start_without_root_serves_a_request",
         page: "docs/start/rootless.md",
         blocks: &["trireme up"],

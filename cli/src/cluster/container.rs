@@ -13,8 +13,6 @@ const STATE_DIR: &str = "/var/lib/trireme";
 const MANIFESTS_DIR: &str = "/etc/trireme/manifests";
 /// A reboot empties these, but the restart of a container does not.
 const RUNTIME_DIRS: [&str; 3] = [RUN_DIR, "/run/containerd", "/run/netns"];
-/// The bit of CAP_SYS_ADMIN in a set of capabilities.
-const SYS_ADMIN: u64 = 1 << 21;
 
 /// The command line.
 #[derive(clap::Args)]
@@ -26,7 +24,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let is_privileged = is_privileged(&fs::read_to_string("/proc/self/status").context("/proc/self/status")?);
+    let is_privileged = !host::capabilities::lacking_for_nodes()?.contains(&"CAP_SYS_ADMIN");
     if is_privileged {
         prepare_for_nodes().context("failed to prepare the container for nodes, which need --privileged")?;
     } else {
@@ -35,11 +33,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let mut up = Command::new(multicall::current_binary()?);
     up.args(["up", "--foreground"]).args(defaults(&options.arguments, is_privileged)).args(&options.arguments);
     Err(up.exec().into())
-}
-
-fn is_privileged(status: &str) -> bool {
-    let set = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
-    set.is_some_and(|set| set & SYS_ADMIN != 0)
 }
 
 fn prepare_for_nodes() -> anyhow::Result<()> {
@@ -62,7 +55,7 @@ fn defaults(arguments: &[String], is_privileged: bool) -> Vec<String> {
         (format!("--state-dir={STATE_DIR}"), !has("--state-dir")),
         ("--no-examples".to_owned(), !has("--examples") && !has("--no-examples")),
         (format!("--manifests={MANIFESTS_DIR}"), !has("--config") && !has("--manifests")),
-        ("--nodes=0".to_owned(), !is_privileged && !has("--config") && !has("--nodes")),
+        ("--nodes=0".to_owned(), !is_privileged && !has("--config") && !has("--nodes") && !has("--simulated-nodes")),
     ];
     defaults.into_iter().filter_map(|(flag, applies)| applies.then_some(flag)).collect()
 }
@@ -77,11 +70,5 @@ mod tests {
         assert!(defaults(&[]).contains(&"--nodes=0".to_owned()));
         assert_eq!(defaults(&["--nodes", "2", "--manifests=/m", "--examples"]), ["--state-dir=/var/lib/trireme"]);
         assert_eq!(defaults(&["--config=/c", "--state-dir", "/s"]), ["--no-examples"]);
-    }
-
-    #[test]
-    fn dockers_default_capabilities_are_not_privileged() {
-        assert!(!is_privileged("CapBnd:\t000001ffffffffff\nCapEff:\t00000000a80425fb\n"));
-        assert!(is_privileged("CapEff:\t000001ffffffffff\n"));
     }
 }

@@ -74,11 +74,12 @@ fn describe(directory: &Path, current: bool) -> Option<Cluster> {
     let name = names::of(directory);
     let state = StateDir::existing(directory).filter(|_| name.is_some() || foreign::is_state_dir(directory))?;
     let is_running = state_dir::check_access(directory).and_then(|()| rootless::is_running(&state));
+    let simulated = state.spec().ok().flatten().map_or(0, |spec| spec.simulated_nodes);
     Some(Cluster {
         name,
         status: is_running
             .map_or(Status::Unknown, |is_running| if is_running { Status::Running } else { Status::Stopped }),
-        nodes: state.cluster().ok().flatten().map(|cluster| cluster.nodes.len()),
+        nodes: state.cluster().ok().flatten().map(|cluster| cluster.nodes.len() + usize::from(simulated)),
         rootless: state.is_rootless(),
         current,
         state_dir: directory.to_owned(),

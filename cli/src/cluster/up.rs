@@ -1,5 +1,7 @@
 //! `trireme up`: turns the options into a specification, and starts the cluster or changes it.
 
+mod given;
+
 use std::{
     path::{Path, PathBuf},
     time::Instant,
@@ -22,6 +24,7 @@ use trireme_machine::{
     tilde,
 };
 
+use self::given::Given;
 use crate::{
     rootless,
     ui::{
@@ -32,49 +35,27 @@ use crate::{
     up::{
         self, Launch,
         addons::Addons,
+        docker_login::DockerLogin,
         examples::{self, Examples},
         named, without_root,
     },
 };
 
-/// The options that are fields of the specification.
-const SPEC_OPTIONS: &[&str] = &[
-    "zone",
-    "nodes",
-    "controllers",
-    "store_members",
-    "api_port",
-    "api_name",
-    "otlp",
-    "ip_family",
-    "proxy_mode",
-    "set",
-    "no_default_storage_class",
-    "no_metrics_server",
-    "no_recorder",
-    "no_console",
-    "images",
-    "manifests",
-    "ingress",
-    "gateway_api_crds",
-    "registry",
-    "registry_hosts",
-    "runtime_handler",
-    "cgroup_driver",
-    "disable",
-    "container_runtime_endpoint",
-    "cloud_provider",
-];
-
 /// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    // This field is first, because parsing the others takes their values out of the matches.
+    #[command(flatten)]
+    given: Given,
     /// Directory for the cluster's data, certificates and logs.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_hint = clap::ValueHint::DirPath)]
     state_dir: StateDirArg,
     /// Read the cluster's specification from this YAML or JSON file, instead of the options that it covers.
-    #[arg(long, value_name = "FILE", conflicts_with_all = SPEC_OPTIONS)]
+    #[arg(long, value_name = "FILE", conflicts_with_all = given::spec_options())]
     config: Option<PathBuf>,
+    /// Keep every option of the previous `up` that this one omits. A named cluster does so if it gets no other option.
+    #[arg(long, conflicts_with = "config")]
+    keep_options: bool,
     /// Supervise the cluster in this process, and stop it on SIGTERM or SIGINT.
     #[arg(long)]
     foreground: bool,
@@ -84,6 +65,11 @@ pub(crate) struct Options {
     /// Number of nodes; 0 starts only the control plane. Existing nodes are never removed.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
     nodes: u8,
+    /// Simulate this many nodes instead, whose Pods become Ready without running. It needs no privilege and no package.
+    /// The cluster never gets real nodes [default: 1 without a value, else the previous number].
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1", conflicts_with = "nodes")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
+    simulated_nodes: Option<u8>,
     /// Number of controller workers.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     controllers: u8,
@@ -137,6 +123,9 @@ pub(crate) struct Options {
     /// beside the binary's directory, such as target/images, if it exists].
     #[arg(long, value_name = "DIR")]
     images: Option<PathBuf>,
+    /// Let every Pod pull with your own registry logins, from Docker's configuration and credential helpers.
+    #[arg(long)]
+    docker_login: bool,
     /// Directory of manifests (*.yaml, *.yml, *.json) to apply at every start, before the cluster is reported ready.
     #[arg(long, value_name = "DIR")]
     manifests: Option<PathBuf>,
@@ -167,7 +156,7 @@ fn component_names() -> PossibleValuesParser {
 
 enum Start {
     Here(Box<Launch>),
-    WithoutRoot(Box<Spec>, Selection),
+    WithoutRoot(Box<Spec>, Selection, DockerLogin),
 }
 
 /// Brings a cluster up.
@@ -175,8 +164,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     state_dir::check_access(options.state_dir.path())?;
     let launch = match prepare(options) {
         Ok(Start::Here(launch)) => Ok(*launch),
-        Ok(Start::WithoutRoot(spec, selection)) => {
-            return without_root::start(&options.state_dir, &spec, &selection, options.foreground);
+        Ok(Start::WithoutRoot(spec, selection, login)) => {
+            return without_root::start(&options.state_dir, &spec, &selection, &login, options.foreground);
         }
         Err(error) => Err(error),
     };
@@ -205,10 +194,11 @@ fn prepare(options: &Options) -> anyhow::Result<Start> {
     let early_lock = machine.map(|state| lock::acquire(state.root())).transpose()?;
     let (spec, kept) = specification::keep_changes(machine, options.spec(machine)?)?;
     let selection = Selection::new(&options.only, &spec);
+    let login = DockerLogin::read(&spec, &selection)?;
     if without_root::is_needed(existing.as_ref(), stored.as_ref(), &spec, &selection) {
         let can_read_twice = options.config.as_ref().is_none_or(|file| file.is_file());
         ensure!(can_read_twice, "without root, --config must be a regular file");
-        return Ok(Start::WithoutRoot(Box::new(spec), selection));
+        return Ok(Start::WithoutRoot(Box::new(spec), selection, login));
     }
     let mut target = Target::new(existing.as_ref(), spec, selection)?;
     target.database = database;
@@ -231,6 +221,7 @@ fn prepare(options: &Options) -> anyhow::Result<Start> {
         converge::reserve_host_ports(&state, &target.spec, false)?;
     }
     let mut startup = target.prepare(&state, &progress, |cluster| addons.check(&state, cluster))?;
+    login.store(&state)?;
     state_dir::hand_over(&state)?;
     named::select_context(&state, &progress);
     if is_complete {
@@ -261,7 +252,8 @@ impl Options {
         let has_api = target.selection.has("apiserver");
         ensure!(self.examples.is_none() || has_api, "--examples needs the API server; add it to --only");
         let is_new = !stored.is_some_and(|stored| stored.was_up || stored.member.is_some());
-        let can_run = target.selection.is_complete && target.nodes > 0 && target.spec.components.can_run_examples();
+        let has_nodes = target.nodes > 0 || target.spec.simulated_nodes > 0;
+        let can_run = target.selection.is_complete && has_nodes && target.spec.components.can_run_examples();
         examples::load(self.examples.as_ref(), is_new && can_run && !self.no_examples)
     }
 
@@ -282,7 +274,18 @@ impl Options {
         } else if cluster.has_restored_spec && self.repeats_restored_spec() {
             spec = previous.clone();
             spec.nodes = self.nodes;
+        } else if stored.is_some() && self.keeps_options() {
+            spec = self.given.apply(&previous, &spec)?;
         }
+
+        // Like real nodes, simulated ones stay. `resolve` rejects real nodes that were asked for beside them.
+        if self.simulated_nodes.is_none() {
+            spec.simulated_nodes = previous.simulated_nodes;
+        }
+        if spec.simulated_nodes > 0 && !self.given.has("nodes") {
+            spec.nodes = 0;
+        }
+
         spec.zone = self.zone.clone().or(previous.zone);
         spec.api.names = if self.api_name.is_empty() { previous.api.names } else { self.api_name.clone() };
         // Only a file can specify them.
@@ -290,6 +293,11 @@ impl Options {
         spec.network.load_balancer_pool = previous.network.load_balancer_pool;
         let is_fixed = self.ip_family.is_none() || has_data()?;
         spec.resolve(stored.as_ref().filter(|_| is_fixed))
+    }
+
+    /// Whether omitted options keep their previous values. For a state directory they return to their defaults.
+    fn keeps_options(&self) -> bool {
+        self.keep_options || self.given.is_empty() && names::of(self.state_dir.path()).is_some()
     }
 
     /// Whether this is the command that `restore` prints, which specifies at most the number of nodes.
@@ -302,12 +310,14 @@ impl Options {
     fn to_spec(&self) -> Spec {
         let mut spec = Spec::default();
         (spec.nodes, spec.controllers, spec.store_members) = (self.nodes, self.controllers, self.store_members);
+        spec.simulated_nodes = self.simulated_nodes.unwrap_or_default();
         (spec.api.port, spec.network.proxy_mode) = (self.api_port, self.proxy_mode);
         spec.network.ip_family = self.ip_family;
         spec.default_storage_class = !self.no_default_storage_class;
         (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
         (spec.console, spec.components) = (!self.no_console, self.components.clone());
         (spec.otlp, spec.images) = (self.otlp.clone(), self.images.clone());
+        spec.docker_login = self.docker_login;
         spec.manifests.clone_from(&self.manifests);
         spec.gateway_api_crds.clone_from(&self.gateway_api_crds);
         (spec.ingress, spec.registry) = (self.ingress, self.registry);
@@ -372,6 +382,52 @@ mod tests {
         std::fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
         let spec = options(&["--config", &file.to_string_lossy()]).spec(None).unwrap();
         assert_eq!((spec.nodes, spec.images), (2, Some(directory.path().join("archives"))));
+    }
+
+    /// Every option that is a field of the specification, except for the number of nodes.
+    const ALL_OPTIONS: &str = "--zone=a --controllers=2 --store-members=3 --api-port=7443 --api-name=api.example \
+        --otlp=http://127.0.0.1:4317 --ip-family=dual --proxy-mode=iptables --set=dns.v=2 --no-default-storage-class \
+        --no-metrics-server --no-recorder --no-console --docker-login --images=/images --manifests=/manifests --ingress \
+        --gateway-api-crds=/crds --registry --registry-hosts=/hosts --runtime-handler=kata=io.containerd.kata.v2 \
+        --cgroup-driver=systemd --disable=dns --container-runtime-endpoint=/run/crio.sock --cloud-provider=external";
+
+    /// The specification of an `up` that follows another.
+    fn after(first: &str, second: &str) -> anyhow::Result<Spec> {
+        let directory = tempfile::tempdir()?;
+        let state = StateDir::open(directory.path())?;
+        state.write_spec(&options(&Vec::from_iter(first.split_whitespace())).spec(None)?)?;
+        options(&Vec::from_iter(second.split_whitespace())).spec(Some(&state))
+    }
+
+    #[test]
+    fn every_option_can_be_kept_and_changed() {
+        let all = options(&Vec::from_iter(ALL_OPTIONS.split_whitespace()));
+        let omitted = Vec::from_iter(given::spec_options().filter(|option| !all.given.has(option)));
+        assert_eq!(omitted, ["nodes", "simulated_nodes"]);
+
+        let spec = all.spec(None).unwrap();
+        assert_eq!(after(ALL_OPTIONS, "--keep-options").unwrap(), spec);
+        assert_eq!(all.given.apply(&Spec::default(), &all.to_spec()).unwrap(), all.to_spec());
+
+        let changed = after(ALL_OPTIONS, "--keep-options --controllers=1 --set=kubelet.max-pods=50").unwrap();
+        assert_eq!((changed.controllers, changed.registry, changed.set.len()), (1, Some(5000), 2));
+    }
+
+    #[test]
+    fn only_a_named_cluster_keeps_its_options_by_itself() {
+        let named = format!("--state-dir={}", names::parent().unwrap().join("dev").display());
+        assert_eq!(after("--registry", &named).unwrap().registry, Some(5000));
+        assert_eq!(after("--registry", &format!("{named} --nodes=1")).unwrap().registry, None);
+        assert_eq!(after("--registry", "").unwrap().registry, None);
+    }
+
+    #[test]
+    fn simulated_nodes_stay_and_are_never_mixed_with_real_ones() {
+        for (second, count) in [("", 2), ("--nodes=0", 2), ("--controllers=2", 2), ("--simulated-nodes=3", 3)] {
+            let spec = after("--simulated-nodes=2", second).unwrap();
+            assert_eq!((spec.nodes, spec.simulated_nodes), (0, count), "{second}");
+        }
+        assert!(after("--simulated-nodes", "--nodes=1").unwrap_err().to_string().contains("has simulated nodes"));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::{fs, io::ErrorKind, path::Path};
 
 use anyhow::{Context as _, ensure};
 use nix::unistd::{Uid, User};
+use trireme_lifecycle::converge::WITHOUT_NODES;
 use trireme_machine::{
     binaries,
     host::{self, prerequisites},
@@ -47,8 +48,7 @@ pub(crate) fn check(is_selected: impl Fn(&str) -> bool) -> anyhow::Result<Option
     let warning = host.limits_warning();
     ensure!(
         problems.is_empty(),
-        "cannot start nodes without root:\n  - {}\n{}Or run this command with sudo, or use --nodes 0 to start only the \
-         control plane.",
+        "cannot start nodes without root:\n  - {}\n{}Or run this command with sudo.\n{WITHOUT_NODES}",
         problems.join("\n  - "),
         warning.map(|warning| format!("Besides, {warning}.\n")).unwrap_or_default()
     );
@@ -75,7 +75,11 @@ fn read(path: impl AsRef<Path>) -> String {
 impl Host {
     fn read() -> anyhow::Result<Self> {
         let uid = Uid::effective();
-        let no_name = || format!("nodes without root need a user with a name, but the user {uid} has none; use sudo");
+        let no_name = || {
+            format!(
+                "nodes without root need a user with a name, but the user {uid} has none; use sudo.\n{WITHOUT_NODES}"
+            )
+        };
         let user = User::from_uid(uid)?.with_context(no_name)?.name;
         let has_id_service =
             read("/etc/nsswitch.conf").lines().any(|it| it.starts_with("subid:") && it.contains("sss"));

@@ -1,6 +1,7 @@
 //! The user's terminal, command line and kubeconfig.
 
 pub(crate) mod arguments;
+pub(crate) mod disk;
 pub(crate) mod help;
 pub(crate) mod kubeconfig;
 pub(crate) mod names;

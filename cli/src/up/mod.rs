@@ -7,6 +7,7 @@
 pub(crate) mod addons;
 mod apply;
 pub(crate) mod container;
+pub(crate) mod docker_login;
 pub(crate) mod examples;
 pub(crate) mod named;
 pub(crate) mod node_service;

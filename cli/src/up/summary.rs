@@ -15,6 +15,9 @@ use crate::{
 
 const WITHOUT_ROOT: &str = "The cluster runs without root, so the PIDs and endpoints above are those in its namespaces.\n\
     Node ports and load balancers are on 127.0.0.1, and `status` lists them.";
+const SIMULATED: &str = "The nodes are simulated: Pods become Ready, but no container runs and no Service answers.";
+const WITHOUT_CONSOLE: &str = "This build has no web console, because it could not download the npm packages. Build again \
+    with network access, or with a mirror in NPM_CONFIG_REGISTRY.";
 
 /// Prints the processes and the commands to try next.
 pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> {
@@ -22,6 +25,7 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
     let processes = &startup.plan().processes;
     let server = startup.server();
     let network_summary = match startup.selection.is_complete {
+        true if startup.spec.simulated_nodes > 0 => SIMULATED.to_owned(),
         true if state.is_rootless() => WITHOUT_ROOT.to_owned(),
         true => network_owner::summary(&startup.cluster),
         false => String::new(),
@@ -41,7 +45,10 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
         lines.push(format!("The API server is at {server}."));
     }
     lines.extend((!network_summary.is_empty()).then_some(network_summary));
-    lines.extend(next_steps(state)?);
+    if !version::has_console() && startup.selection.has("console") {
+        lines.push(WITHOUT_CONSOLE.to_owned());
+    }
+    lines.extend(next_steps(state, version::has_console())?);
     let runtime = processes.iter().find(|process| process.name == "containerd-1").filter(|_| !state.is_rootless());
     if let Some(ReadinessCheck::Socket(path)) = runtime.map(|runtime| &runtime.ready) {
         let socket = shell::quoted(path);
@@ -59,7 +66,7 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
 }
 
 /// Commands that work for the person who typed this one, also if that was with sudo.
-fn next_steps(state: &StateDir) -> anyhow::Result<Vec<String>> {
+fn next_steps(state: &StateDir, has_console: bool) -> anyhow::Result<Vec<String>> {
     let trireme = sudo::binary_name()?;
     let flag = state_dir::flag(state);
     let sudo = sudo::prefix();
@@ -72,9 +79,11 @@ fn next_steps(state: &StateDir) -> anyhow::Result<Vec<String>> {
         Some(context) => (vec![format!("kubectl's current context is now {context}.\n\nNext steps:")], String::new()),
         None => (vec!["\nNext steps:".to_owned(), select], shell::state_dir_flag(state)),
     };
+    steps.push("  kubectl get nodes,pods -A".to_owned());
+    if has_console {
+        steps.push(format!("  {trireme} console{console_flag}"));
+    }
     steps.extend([
-        "  kubectl get nodes,pods -A".to_owned(),
-        format!("  {trireme} console{console_flag}"),
         format!("  {trireme} why"),
         format!("  {sudo}{trireme} status{flag}"),
         format!("  {sudo}{trireme} down{flag}"),
@@ -84,6 +93,23 @@ fn next_steps(state: &StateDir) -> anyhow::Result<Vec<String>> {
 
 /// The address of a process that serves a browser. Tables show it instead of the health endpoint.
 pub(crate) fn browser_url(state: &StateDir, process: &str) -> Option<String> {
-    let port = (process == "console").then(|| state.port(process).ok())??;
-    Some(format!("http://127.0.0.1:{port}"))
+    if process != "console" || !version::has_console() {
+        return None;
+    }
+    Some(format!("http://127.0.0.1:{}", state.port(process).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_console_that_was_built_is_offered() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        for has_console in [false, true] {
+            let steps = next_steps(&state, has_console).unwrap();
+            assert_eq!(steps.iter().any(|step| step.contains(" console")), has_console, "{steps:?}");
+        }
+    }
 }

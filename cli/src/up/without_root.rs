@@ -11,6 +11,7 @@ use trireme_machine::{
     state::{LocalCluster, StateDir, lock},
 };
 
+use super::docker_login::DockerLogin;
 use crate::{
     rootless::{self, Namespaces, checks},
     ui::{
@@ -37,6 +38,7 @@ pub(crate) fn start(
     directory: &StateDirArg,
     spec: &Spec,
     selection: &Selection,
+    login: &DockerLogin,
     is_foreground: bool,
 ) -> anyhow::Result<()> {
     converge::check_rootless(spec)?;
@@ -62,6 +64,7 @@ pub(crate) fn start(
             eprintln!("note: {note}");
         }
     }
+    login.store(&state)?;
     drop(lock);
     if !is_foreground {
         rootless::exit_as(namespaces.repeat_command()?);

@@ -100,6 +100,12 @@ impl From<Handler> for String {
 }
 
 impl Containerd {
+    /// Whether there are additional RuntimeClass handlers.
+    #[must_use]
+    pub fn has_runtime_handlers(&self) -> bool {
+        !self.runtime_handler.is_empty()
+    }
+
     /// The directories that containerd searches for a registry's configuration.
     #[must_use]
     pub fn registry_directories(&self) -> Vec<PathBuf> {

@@ -15,6 +15,8 @@ use crate::{Replacements, Setting, backup::Backup, containerd::Containerd, yaml:
 
 /// The version of the format.
 const VERSION: u32 = 1;
+/// The file in the state directory with the logins of [`Spec::docker_login`].
+pub const DOCKER_LOGIN_FILE: &str = "docker-login.json";
 /// The domain of Service names.
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 
@@ -32,6 +34,10 @@ pub struct Spec {
     #[cfg_attr(test, schemars(range(min = 0, max = 100)))]
     #[serde(deserialize_with = "in_range::<_, 0, 100>")]
     pub nodes: u8,
+    /// The number of simulated nodes, whose Pods become Ready without running. It needs `nodes: 0`.
+    #[cfg_attr(test, schemars(range(min = 0, max = 100)))]
+    #[serde(deserialize_with = "in_range::<_, 0, 100>", skip_serializing_if = "is_zero")]
+    pub simulated_nodes: u8,
     /// The number of controller workers on this host.
     #[cfg_attr(test, schemars(range(min = 1, max = 16)))]
     #[serde(deserialize_with = "in_range::<_, 1, 16>")]
@@ -61,6 +67,9 @@ pub struct Spec {
     /// A directory of image archives to import.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub images: Option<PathBuf>,
+    /// Whether `up` gives the nodes the user's own registry logins, from Docker's configuration and credential helpers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub docker_login: bool,
     /// A directory of manifests to apply at every start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<PathBuf>,
@@ -107,6 +116,7 @@ impl Default for Spec {
         Self {
             version: VERSION,
             nodes: 1,
+            simulated_nodes: 0,
             controllers: 1,
             store_members: None,
             zone: None,
@@ -118,6 +128,7 @@ impl Default for Spec {
             recorder: true,
             console: true,
             images: None,
+            docker_login: false,
             manifests: None,
             ingress: false,
             gateway_api_crds: None,
@@ -169,11 +180,39 @@ impl Spec {
         ensure!(self.registry.is_none_or(|port| port >= 1024), "the registry needs a port from 1024 to 65535");
         ensure!(self.ingress || self.gateway_api_crds.is_none(), "gatewayApiCrds needs `ingress: true`");
         self.backup.validate()?;
+        self.check_simulation(existing)?;
         for name in &self.api.names {
             let is_dns_name = names::is_dns1123_subdomain(name.strip_prefix("*.").unwrap_or(name)).is_empty();
             ensure!(is_dns_name || name.parse::<IpAddr>().is_ok(), "api.names: {name:?} is no DNS name or IP address");
         }
         Ok(self)
+    }
+
+    /// Rejects what simulated nodes cannot do.
+    fn check_simulation(&self, existing: Option<&Self>) -> anyhow::Result<()> {
+        // Their Pods have a status that no kubelet has reported, and their volumes have no files.
+        let was_simulated = existing.is_some_and(|existing| existing.simulated_nodes > 0);
+        ensure!(
+            !was_simulated || self.nodes == 0 && self.simulated_nodes > 0,
+            "this cluster has simulated nodes, and keeps them; for real nodes, run `trireme delete` first, or start \
+             another cluster with --name"
+        );
+        if self.simulated_nodes == 0 {
+            return Ok(());
+        }
+
+        ensure!(self.nodes == 0, "a cluster has real or simulated nodes, not both; simulatedNodes needs `nodes: 0`");
+        let [pods, _] = self.network.ranges()?;
+        for (is_requested, feature) in [
+            (self.ingress, "an ingress controller"),
+            (self.registry.is_some(), "a registry"),
+            (self.docker_login, "a Docker login"),
+            (!self.default_storage_class, "a cluster without a default StorageClass"),
+            (pods.to_string() != DEFAULT_POD_CIDR, "IPv6, or another podCIDR"),
+        ] {
+            ensure!(!is_requested, "simulated nodes do not support {feature}");
+        }
+        Ok(())
     }
 
     /// Whether a component is switched off or replaced.
@@ -183,6 +222,7 @@ impl Spec {
             "metrics-server" => !self.metrics_server,
             "recorder" => !self.recorder,
             "console" => !self.console,
+            "simulator" => self.simulated_nodes == 0,
             _ => self.components.replaces(component),
         }
     }
@@ -227,6 +267,10 @@ pub fn parse_store_members(text: &str) -> Result<u8, String> {
         Ok(n @ (1 | 3 | 5)) => Ok(n),
         _ => Err("expected 1, 3 or 5".to_owned()),
     }
+}
+
+fn is_zero(count: &u8) -> bool {
+    *count == 0
 }
 
 fn otlp_endpoint<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
@@ -296,6 +340,27 @@ mod tests {
         assert_eq!(resolve("", Some(&existing)).unwrap().network, existing.network);
         let error = resolve("network: {serviceCIDR: 172.21.0.0/16}", Some(&existing)).unwrap_err();
         assert_eq!(error, "network.serviceCIDR cannot change: this cluster has 10.96.0.0/16");
+    }
+
+    #[test]
+    fn simulated_nodes_reject_what_needs_real_ones() {
+        const SIMULATED: &str = "nodes: 0\nsimulatedNodes: 2\n";
+        for (text, expected) in [
+            ("ingress: true", "an ingress controller"),
+            ("registry: 5000", "a registry"),
+            ("defaultStorageClass: false", "StorageClass"),
+            ("network: {ipFamily: dual}", "IPv6"),
+            ("network: {podCIDR: 172.20.0.0/16}", "podCIDR"),
+        ] {
+            assert!(resolve(&format!("{SIMULATED}{text}"), None).unwrap_err().contains(expected), "{text}");
+        }
+        assert!(resolve("simulatedNodes: 1", None).unwrap_err().contains("needs `nodes: 0`"));
+
+        let existing = resolve(SIMULATED, None).unwrap();
+        for text in ["nodes: 1", "nodes: 0"] {
+            assert!(resolve(text, Some(&existing)).unwrap_err().contains("has simulated nodes"), "{text}");
+        }
+        resolve("nodes: 0\nsimulatedNodes: 3", Some(&existing)).unwrap();
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub const SERVICES: &[&str] = &[
     "trireme-proxy",
     "trireme-recorder",
     "trireme-scheduler",
+    "trireme-simulator",
     "trireme-store",
 ];
 

@@ -203,6 +203,12 @@ impl Identity {
         Self::client("local-path", CaName::Cluster, "trireme:local-path", None)
     }
 
+    /// `trireme:simulator`, the kubelet of all simulated nodes.
+    #[must_use]
+    pub fn simulator() -> Self {
+        Self::client("simulator", CaName::Cluster, "trireme:simulator", None)
+    }
+
     /// `trireme:metrics-server`, as a client of the API server and of kubelets.
     #[must_use]
     pub fn metrics_server() -> Self {

@@ -1,4 +1,5 @@
-//! The simulated kubelet, which envtest, test servers, forks and the load tests share. No container runs.
+//! The simulated kubelet, which `up --simulated-nodes`, envtest, test servers, forks and the load tests share. No
+//! container runs.
 //!
 //! One process serves every Node with the label [`NODE_LABEL`](trireme_testing::simulation::NODE_LABEL).
 //!
@@ -8,17 +9,21 @@
 //! | `nodes` | registers Nodes and renews their Leases |
 //! | `pods` | starts and stops Pods |
 //! | `volumes` | provisions, expands and deletes volumes |
+//! | `service` | the command line, and the entry point |
 
 pub mod node;
 mod nodes;
 pub mod pod;
 mod pods;
+mod service;
 mod volumes;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use trireme_client::{ApiResource, Client, DynObject, Informer, Tasks};
 use trireme_testing::{CLOCK_ADVANCES, ClockStatus, GROUP, LAST, simulation};
+
+pub use self::service::main;
 
 const WORKERS: usize = 16;
 
@@ -32,6 +37,8 @@ pub struct Settings {
     pub provisions_all_classes: bool,
     /// Whether the API server has a clock that tests advance.
     pub has_test_clock: bool,
+    /// Whether `kubectl get nodes` shows that no container runs. Tests get Nodes that look like real ones.
+    pub marks_nodes: bool,
 }
 
 /// What the controllers share.

@@ -65,6 +65,12 @@ pub fn object(number: u32, now: Timestamp) -> Value {
     })
 }
 
+/// Makes a Node say that it runs no containers, in the columns that `kubectl get nodes` prints.
+pub(crate) fn mark(node: &mut Value) {
+    node["metadata"]["labels"]["node-role.kubernetes.io/simulated"] = json!("");
+    node["status"]["nodeInfo"]["osImage"] = json!("Simulated: no container runs");
+}
+
 /// The conditions of a healthy node.
 pub(crate) fn conditions(now: Timestamp) -> Value {
     let now = time::format(now);

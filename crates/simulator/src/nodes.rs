@@ -29,7 +29,11 @@ pub(crate) async fn register(kubelet: &Kubelet) -> Result<(), Error> {
         create_if_absent::<k8s_openapi::api::storage::v1::StorageClass>(kubelet, volumes::default_class()).await?;
     }
     for number in 1..=kubelet.settings.nodes {
-        create_if_absent::<Node>(kubelet, node::object(number.into(), kubelet.now())).await?;
+        let mut node = node::object(number.into(), kubelet.now());
+        if kubelet.settings.marks_nodes {
+            node::mark(&mut node);
+        }
+        create_if_absent::<Node>(kubelet, node).await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodCondition};
 use serde_json::{Value, json};
-use trireme_machinery::time;
+use trireme_machinery::{time, tree};
 use trireme_testing::simulation::{self, ANNOTATION};
 
 /// The exit code of a container that is killed when its Pod is deleted.
@@ -87,6 +87,12 @@ pub fn next_status(pod: &Pod, host_ip: &str, address: impl FnOnce() -> String, n
         status["hostIPs"] = json!([{"ip": host_ip}]);
     }
     Some(status)
+}
+
+/// Whether a result of [`next_status`] reports the Pod as ready, or as having completed.
+pub(crate) fn is_ready(status: &Value) -> bool {
+    let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+    status["phase"] == "Succeeded" || tree::items(&status["conditions"]).any(is_ready)
 }
 
 /// When a running Pod exceeds its `activeDeadlineSeconds`.

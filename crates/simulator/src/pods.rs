@@ -11,6 +11,7 @@ use trireme_client::{
     Action, Change, Client, Controller, DeleteParams, Informer, Object as _, ObjectKey, Patch, PatchParams,
     ReconcileError, Reconciler, Tasks,
 };
+use trireme_telemetry::{SpanExt as _, attributes::READY};
 
 use crate::{Kubelet, WORKERS, is_silent, pod};
 
@@ -56,8 +57,14 @@ impl Reconciler for Pods {
         let api = client.namespaced::<Pod>(&key.namespace);
         let version = &pod.metadata.resource_version;
         if let Some(status) = pod::next_status(&pod, host_ip, || self.free_address(), self.kubelet.now()) {
+            let is_ready = pod::is_ready(&status);
             let patch = json!({"metadata": {"resourceVersion": version}, "status": status});
             api.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await?;
+
+            // `trireme trace` finds the end of a Pod's start by this attribute.
+            if is_ready {
+                tracing::Span::current().attribute(READY, "start");
+            }
         } else if pod.metadata.deletion_grace_period_seconds.is_some_and(|seconds| seconds > 0) {
             // After a reset, a Pod with the same UID may be running again.
             let mut params = DeleteParams::default().grace(0);

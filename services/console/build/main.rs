@@ -29,6 +29,7 @@ fn main() -> anyhow::Result<()> {
             String::new()
         }
     };
+    println!("cargo::metadata=has_pages={}", !table.is_empty());
     Ok(fs::write(out.join("assets.rs"), format!("&[{table}]"))?)
 }
 

@@ -1,4 +1,4 @@
-//! The steps of docs/guides/add-ons.md, with real Tilt and a Docker Engine of the test's own.
+//! The steps of docs/guides/inner-loop.md, with real Tilt and a Docker Engine of the test's own.
 
 use std::{
     fs::{self, File},

@@ -54,6 +54,45 @@ fn up_starts_changes_and_checks_a_cluster() -> anyhow::Result<()> {
 }
 
 #[test]
+fn simulated_nodes_need_no_privilege() -> anyhow::Result<()> {
+    let [block] = blocks_of("simulated_nodes_need_no_privilege")?;
+    let host = Host::new(0)?;
+    let shell = host.shell()?;
+
+    // `up` never falls back by itself.
+    let refusal = shell.run("! trireme up 2>&1; ls -A")?;
+    ensure!(refusal.trim_end().ends_with("for only the control plane."), "{refusal}");
+    ensure!(refusal.contains("--simulated-nodes"), "{refusal}");
+
+    shell.paste(&block)?;
+    shell.wait_for("trireme trace deployment/web | grep 'reconcile simulated-pod'")?;
+    shell.wait_for("trireme history deployment/web | grep 'created by'")?;
+    shell.wait_for("test $(trireme status | grep -c 'simulated: no container runs') = 2")?;
+    shell.run("kubectl get nodes -o wide | grep 'no container runs'; trireme console --no-open")?;
+
+    // The API server must not connect to the made-up addresses.
+    for path in ["nodes/node-1/proxy/pods", "namespaces/default/services/web:80/proxy/x"] {
+        shell.run(&format!("! kubectl get --raw /api/v1/{path} 2>error; grep 'no container runs' error"))?;
+    }
+
+    shell.run("kubectl annotate pods --all trireme.dev/simulate=fail")?;
+    shell.wait_for("trireme why deployment/web | grep CrashLoopBackOff")?;
+
+    // The simulator's role covers everything that it does.
+    shell.run(
+        "kubectl apply -f ../../application.yaml; kubectl rollout status deployment/echo --timeout 2m
+        kubectl delete -f ../../application.yaml",
+    )?;
+    shell.wait_for("test -z \"$(kubectl get persistentvolumes -o name)\"")?;
+    shell.run("test -z \"$(grep -i forbidden .trireme/logs/simulator.log | grep -v register)\"")?;
+
+    for (line, expected) in [("up --nodes 1", "has simulated nodes"), ("down --node node-2", "are simulated")] {
+        shell.run(&format!("! trireme {line} 2>error; grep '{expected}' error"))?;
+    }
+    shell.run("trireme down; trireme up | grep 'The nodes are simulated'").map(drop)
+}
+
+#[test]
 fn the_quick_start_without_root_serves_a_request() -> anyhow::Result<()> {
     let [quick_start] = blocks_of("the_quick_start_without_root_serves_a_request")?;
     let host = Host::new(65_536)?;

@@ -30,11 +30,13 @@ use trireme_machine::{
     state::StateDir,
     upkeep::Upkeep,
 };
+use trireme_machinery::meta;
+use trireme_testing::simulation;
 
 pub(super) use self::text::render;
 use crate::{
     rootless::{self, ports::Published},
-    ui::{kubeconfig, terminal},
+    ui::{disk, kubeconfig, terminal},
     up::summary::browser_url,
     version::Version,
 };
@@ -112,6 +114,8 @@ struct NodeStatus {
     name: String,
     status: Health,
     address: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    simulated: bool,
 }
 
 /// The report as text.
@@ -125,6 +129,7 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     if cluster.is_none() && !state.is_joined_node() {
         return Ok(report);
     }
+    report.problems.extend(disk::problem(state));
     report.problems.extend(state.successor()?.map(|successor| successor.explain()));
     if processes.running()?.is_empty() && !(state.is_joined_node() && processes.any_started_here()?) {
         return Ok(Report { status: ClusterStatus::Stopped, ..report });
@@ -286,7 +291,8 @@ fn add_nodes(report: &mut Report, list: &Value) {
         let problem = admin::check_condition(node, "Ready").err();
         let status = if problem.is_none() { Health::Ready } else { Health::NotReady };
         report.problems.extend(problem.map(|problem| format!("{name}: {problem}")));
-        report.nodes.push(NodeStatus { name, status, address: address.map(str::to_owned) });
+        let simulated = meta::label(node, simulation::NODE_LABEL) == Some("true");
+        report.nodes.push(NodeStatus { name, status, address: address.map(str::to_owned), simulated });
     }
     let kubelets = report.processes.iter().filter(|process| service_name(&process.name) == "kubelet").count();
     if report.nodes.len() < kubelets {

@@ -87,8 +87,10 @@ pub(in crate::cluster) fn render(report: &Report) -> String {
         workers.collect(),
     );
     let nodes = report.nodes.iter();
-    let nodes =
-        nodes.map(|node| format!("{} {}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-")));
+    let nodes = nodes.map(|node| {
+        let note = if node.simulated { "  (simulated: no container runs)" } else { "" };
+        format!("{} {}{note}", row(&node.name, node.status), node.address.as_deref().unwrap_or("-"))
+    });
     section(format!("{:<name_width$} {:<9} ADDRESS", "NODE", "STATUS"), nodes.collect());
     let published = report
         .published

@@ -8,12 +8,9 @@ use std::{
 };
 
 use anyhow::ensure;
-use clap::Parser as _;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use nix::sys::{prctl, signal::Signal};
-use trireme_client::{Client, ClientArgs, Config, Tasks};
 use trireme_machine::multicall;
-use trireme_service::{CommonArgs, Context, Launcher, health::Scope};
 
 /// The command of the simulated kubelet.
 pub(super) const KUBELET: &str = "nodes";
@@ -32,19 +29,6 @@ pub(crate) struct Options {
     command: Vec<String>,
 }
 
-#[derive(clap::Parser)]
-struct KubeletFlags {
-    nodes: u8,
-    #[arg(long)]
-    enable_test_clock: bool,
-    #[arg(long)]
-    provision_all_classes: bool,
-    #[command(flatten)]
-    client: ClientArgs,
-    #[command(flatten)]
-    common: CommonArgs,
-}
-
 /// The command that runs a companion of this process. It must be spawned by the main thread.
 pub(in crate::dev) fn command(kubeconfig: Option<&Path>, words: &[String]) -> anyhow::Result<Command> {
     let mut command = Command::new(multicall::current_binary()?);
@@ -61,11 +45,8 @@ pub(crate) fn start(Options { parent, kubeconfig, command }: &Options) -> anyhow
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(wait_until_ready(kubeconfig))?;
         words.push(format!("--kubeconfig={}", kubeconfig.display()));
     }
-    if words[0] == KUBELET {
-        let flags = KubeletFlags::try_parse_from(words)?;
-        return Ok(Launcher::new("simulated-kubelet", flags.common.clone()).run(|context| simulate(flags, context)));
-    }
-    Err(Command::new(multicall::current_binary()?).arg0(&words[0]).args(&words[1..]).exec().into())
+    let service = if words[0] == KUBELET { "trireme-simulator" } else { &words[0] };
+    Err(Command::new(multicall::current_binary()?).arg0(service).args(&words[1..]).exec().into())
 }
 
 async fn wait_until_ready(kubeconfig: &Path) -> anyhow::Result<()> {
@@ -77,21 +58,5 @@ async fn wait_until_ready(kubeconfig: &Path) -> anyhow::Result<()> {
     while client.request_text(http::Request::get("/readyz").body(Vec::new())?).await.is_err() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(())
-}
-
-async fn simulate(flags: KubeletFlags, context: Context) -> anyhow::Result<()> {
-    let client = Client::new(Config::from_args(&flags.client, "kubelet")?)?;
-    let tasks = Tasks::from(context.tasks.clone());
-    let registered = context.health.add_manual_check("nodes", Scope::Ready);
-    // There is no default address, since several may share a machine.
-    context.serve_endpoints("", None).await?;
-    let mut settings = trireme_simulator::Settings::default();
-    settings.nodes = flags.nodes;
-    settings.has_test_clock = flags.enable_test_clock;
-    settings.provisions_all_classes = flags.provision_all_classes;
-    context.shutdown.run_until_cancelled(trireme_simulator::start(&client, settings, &tasks)).await;
-    registered.pass();
-    context.shutdown.cancelled().await;
     Ok(())
 }

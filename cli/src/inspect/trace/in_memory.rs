@@ -96,6 +96,7 @@ fn parse_port_name(name: &str) -> Option<(&str, Option<u8>)> {
         "kubelet-health" => Some(("kubelet", node)),
         service @ ("proxy" | "network" | "local-path") => Some((service, node)),
         service @ ("controllers" | "scheduler" | "cloud-controller") => Some((service, None)),
+        "simulator" => Some(("simulated-kubelet", None)),
         "dns-health" => Some(("dns", None)),
         "metrics-server-health" => Some(("metrics-server", None)),
         "recorder-health" => Some(("recorder", None)),

@@ -59,12 +59,19 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let secrets = Secrets::default();
     let connection = runtime.block_on(connect(&options.access));
     let connection = connection.map(|(api, resources)| (api.filtered(secrets.name_reader()), resources));
-    let notices = match &connection {
+    let mut notices = match &connection {
         Ok((api, resources)) if resources.listable().any(|it| it.group == trireme_testing::GROUP) => {
             runtime.block_on(notices::read(api))
         }
         _ => Vec::new(),
     };
+
+    // No API reports that, least of all once the store has exited.
+    if options.access.kubeconfig.is_none() && options.access.context.is_none() {
+        let state = crate::ui::kubeconfig::current_cluster();
+        notices.extend(state.as_ref().and_then(crate::ui::disk::problem));
+    }
+
     let print = |text: String, mut value: Value| {
         if options.output == Output::Text {
             let notes = String::from_iter(notices.iter().map(|notice| format!("Note: {notice}\n")));

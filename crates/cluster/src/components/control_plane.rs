@@ -124,6 +124,9 @@ pub(super) fn apiserver(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     ]);
     b.path("encryption-provider-config", b.pki_file("encryption.yaml"));
     connect_to_bus(b, Identity::apiserver_store_client())?;
+    if b.spec.simulated_nodes > 0 {
+        b.flags(&["--enable-simulated-nodes"]);
+    }
     if b.machine.runs("recorder") {
         b.path("audit-policy-file", b.pki_file("audit-policy.yaml"));
         b.path("audit-webhook-config-file", b.pki_file("audit-webhook.kubeconfig"));
@@ -183,6 +186,13 @@ pub(super) fn scheduler(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
         b.flag("node-pools", true);
     }
     b.health("scheduler")
+}
+
+pub(super) fn simulator(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
+    b.flags(&[b.spec.simulated_nodes]);
+    b.flags(&["--mark-nodes"]);
+    b.connect(Identity::simulator())?;
+    b.health("simulator")
 }
 
 /// The nodes of pools run on the cloud-controller's host, each with its own containerd.

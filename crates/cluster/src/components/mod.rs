@@ -166,6 +166,13 @@ pub static COMPONENTS: &[Component] = &[
         ..SERVICE
     },
     Component {
+        name: "simulator",
+        about: Some("The kubelet of the simulated nodes"),
+        ports: &[("simulator", 10_268)],
+        build: control_plane::simulator,
+        ..SERVICE
+    },
+    Component {
         name: "dns",
         about: Some("The cluster's DNS"),
         scope: Scope::HostWithNodes,

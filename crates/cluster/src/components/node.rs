@@ -63,6 +63,9 @@ pub(super) fn kubelet(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     let addresses = Vec::from_iter(node.internal_ips(&b.spec.network)?.iter().map(IpAddr::to_string));
     b.flag("node-ip", addresses.join(","));
     b.path("root-dir", &node.kubelet_dir);
+    if b.spec.docker_login {
+        b.path("docker-config", machine.root.join(crate::spec::DOCKER_LOGIN_FILE));
+    }
     b.path("local-path-dir", node.directory.join("local-path"));
     b.path("pod-log-dir", node_paths::pod_logs(node));
     for (standard, actual) in node_paths::moved(b.spec, machine, node) {

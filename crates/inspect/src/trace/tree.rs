@@ -24,7 +24,9 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn of(span: &'a Span) -> Option<Self> {
-        let (kind, key) = if let Some(rest) = span.name.strip_prefix("reconcile ") {
+        let (kind, key) = if let Some(key) = span.name.strip_prefix("reconcile simulated-pod ") {
+            ("pod", key)
+        } else if let Some(rest) = span.name.strip_prefix("reconcile ") {
             rest.split_once(' ')?
         } else if let Some(key) = span.name.strip_prefix("sync pod ").or(span.name.strip_prefix("schedule ")) {
             ("pod", key)

@@ -51,6 +51,7 @@ rules:
       - trireme:metrics-server
       - trireme:network
       - trireme:recorder
+      - trireme:simulator
       - system:serviceaccount:kube-system:attachdetach-controller
       - system:serviceaccount:kube-system:bootstrap-signer
       - system:serviceaccount:kube-system:certificate-controller

@@ -42,6 +42,7 @@ pub use self::{
     instance::{network_of, restored_cluster},
     planning::PROXY_HEALTH_PORT,
     ports::reserve_host_ports,
+    preflight::WITHOUT_NODES,
     rootless::check_rootless,
     selection::Selection,
     startup::Startup,
@@ -101,6 +102,11 @@ impl Target {
     pub fn new(existing: Option<&StateDir>, spec: Spec, selection: Selection) -> anyhow::Result<Self> {
         let stored = existing.map(StateDir::cluster).transpose()?.flatten();
         let nodes = stored.map_or(0, |stored| stored.nodes.len()).max(spec.nodes.into());
+        ensure!(
+            nodes == 0 || spec.simulated_nodes == 0,
+            "this cluster has real nodes, so it cannot have simulated ones; run `trireme delete` first, or start \
+             another cluster with --name"
+        );
         let has_node_components = nodes > 0 && selection.is_any_on_node();
         preflight::check(&selection, &spec, has_node_components, existing)?;
         let archives = match has_node_components && selection.has("containerd") {

@@ -1,10 +1,14 @@
 //! Checks that the selected components can start, before anything is changed.
 
 use anyhow::{anyhow, ensure};
-use trireme_cluster::{Spec, service_name};
+use trireme_cluster::{Spec, service_name, spec::ProxyMode};
 use trireme_machine::{host::prerequisites, state::StateDir};
 
 use super::Selection;
+
+/// What a user can start on a host that cannot run a node.
+pub const WITHOUT_NODES: &str = "Use --simulated-nodes for a cluster whose Pods become Ready without running, or \
+    --nodes 0 for only the control plane.";
 
 pub(super) fn check(
     selection: &Selection,
@@ -12,12 +16,16 @@ pub(super) fn check(
     has_node_components: bool,
     state: Option<&StateDir>,
 ) -> anyhow::Result<()> {
+    let running = state.map(|state| state.processes().running()).transpose()?.unwrap_or_default();
     if has_node_components {
-        let checked = prerequisites::check(|name| selection.has(name));
-        checked.map_err(|error| anyhow!("{error}\nUse --nodes 0 to start only the control plane."))?;
+        prerequisites::check(|name| selection.has(name)).map_err(with_alternatives)?;
+        // The probe takes a moment, and a running node has proved the same.
+        if !running.iter().any(|name| service_name(name) == "kubelet") {
+            let has_nftables_proxy = selection.has("proxy") && spec.network.proxy_mode == ProxyMode::Nftables;
+            prerequisites::check_kernel(has_nftables_proxy).map_err(with_alternatives)?;
+        }
         prerequisites::check_runtime(&spec.components)?;
     }
-    let running = state.map(|state| state.processes().running()).transpose()?.unwrap_or_default();
     let stored = state.map(StateDir::spec).transpose()?.flatten();
     super::addresses::check(spec, stored.as_ref())?;
     if let Some(stored) = stored.filter(|_| !running.is_empty()) {
@@ -31,6 +39,10 @@ pub(super) fn check(
         "the API server needs a running store; use --only store,apiserver"
     );
     Ok(())
+}
+
+fn with_alternatives(error: anyhow::Error) -> anyhow::Error {
+    anyhow!("{error}\n{WITHOUT_NODES}")
 }
 
 /// Running Pods depend on their runtime and network, and the rules of two proxies would conflict.

@@ -14,14 +14,24 @@ const RETENTION_OPTIONS: [&str; 3] =
 
 /// Returns a warning if options were omitted, and fails if that would lose data.
 pub fn check(state: &StateDir, spec: &Spec) -> anyhow::Result<Option<String>> {
-    let (previous, specified) = (read(state)?, specified_options(spec));
+    // The file of an earlier release lacks some options, which the specification has.
+    let mut previous = read(state)?;
+    if state.root().join(OPTIONS_FILE).exists() {
+        previous.extend(state.spec()?.iter().flat_map(specified_options));
+    }
+
+    let specified = specified_options(spec);
     let omitted: Vec<&str> = previous.difference(&specified).map(String::as_str).collect();
     if let Some(option) = omitted.iter().find(|option| RETENTION_OPTIONS.contains(option) && spec.recorder) {
         bail!("the previous `up` had `{option}=…`; specify it again, since the default may delete recorded history");
     }
-    let warning =
-        || format!("warning: these options of the previous `up` return to their defaults: {}", omitted.join(", "));
-    Ok((!omitted.is_empty()).then(warning))
+    if omitted.is_empty() {
+        return Ok(None);
+    }
+    let omitted = omitted.join(", ");
+    Ok(Some(format!(
+        "warning: without --keep-options, these options of the previous `up` return to their defaults: {omitted}"
+    )))
 }
 
 /// Returns a warning if the first options of a restored cluster omit some of the backup's.
@@ -50,6 +60,13 @@ fn specified_options(spec: &Spec) -> BTreeSet<String> {
         ("backup.schedule", spec.backup.schedule.is_some()),
         ("--controllers", spec.controllers > 1),
         ("--ingress (Traefik stays installed)", spec.ingress),
+        ("--gateway-api-crds", spec.gateway_api_crds.is_some()),
+        ("--docker-login", spec.docker_login),
+        ("--images", spec.images.is_some()),
+        ("--registry", spec.registry.is_some()),
+        ("--registry-hosts", spec.containerd.registry_hosts.is_some()),
+        ("--runtime-handler", spec.containerd.has_runtime_handlers()),
+        ("--cgroup-driver", spec.containerd.uses_systemd()),
         ("--manifests", spec.manifests.is_some()),
         ("--otlp", spec.otlp.is_some()),
         ("--proxy-mode", spec.network.proxy_mode != ProxyMode::default()),
@@ -70,6 +87,8 @@ fn specified_options(spec: &Spec) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
     use crate::converge::spec;
 
@@ -86,5 +105,61 @@ mod tests {
         assert!(up("set: [recorder.retention=168h]").unwrap().ends_with("defaults: --controllers"));
         up("recorder: false").unwrap();
         up("").unwrap_err();
+    }
+
+    /// A new field fails this test until `up` remembers it, or warns that it is dropped.
+    #[test]
+    fn no_field_is_dropped_silently() {
+        const REMEMBERED: [&str; 13] = [
+            "version",
+            "nodes",
+            "simulatedNodes",
+            "storeMembers",
+            "zone",
+            "api.port",
+            "api.names",
+            "api.address",
+            "network.ipFamily",
+            "network.podCIDR",
+            "network.serviceCIDR",
+            "network.loadBalancerPool",
+            // Its other fields mean nothing without the schedule.
+            "backup",
+        ];
+        let warned = [
+            ("controllers", "controllers: 2"),
+            ("network.proxyMode", "network: {proxyMode: iptables}"),
+            ("otlp", "otlp: 'http://127.0.0.1:4317'"),
+            ("defaultStorageClass", "defaultStorageClass: false"),
+            ("metricsServer", "metricsServer: false"),
+            ("recorder", "recorder: false"),
+            ("console", "console: false"),
+            ("dockerLogin", "dockerLogin: true"),
+            ("images", "images: /images"),
+            ("manifests", "manifests: /manifests"),
+            ("ingress", "ingress: true"),
+            ("gatewayApiCrds", "ingress: true, gatewayApiCrds: /crds"),
+            ("registry", "registry: 5000"),
+            ("containerd.registryHosts", "containerd: {registryHosts: /hosts}"),
+            ("containerd.runtimeHandlers", "containerd: {runtimeHandlers: [kata=io.containerd.kata.v2]}"),
+            ("containerd.cgroupDriver", "containerd: {cgroupDriver: systemd}"),
+            ("components.disable", "components: {disable: [dns]}"),
+            ("components.containerRuntimeEndpoint", "components: {containerRuntimeEndpoint: /run/crio.sock}"),
+            ("components.cloudProvider", "components: {cloudProvider: external}"),
+            ("set", "set: [dns.v=2]"),
+        ];
+        for (field, text) in warned {
+            assert!(compare(&spec(text), &spec("")).is_some(), "{field}");
+        }
+
+        let schema: Value =
+            serde_json::from_str(include_str!("../../../../docs/reference/cluster.schema.json")).unwrap();
+        let is_known = |field: &str| REMEMBERED.contains(&field) || warned.iter().any(|(name, _)| *name == field);
+        for (name, field) in schema["properties"].as_object().unwrap().iter().filter(|(name, _)| !is_known(name)) {
+            let section = field["properties"].as_object().unwrap_or_else(|| panic!("{name}"));
+            for key in section.keys() {
+                assert!(is_known(&format!("{name}.{key}")), "{name}.{key}");
+            }
+        }
     }
 }

@@ -72,7 +72,7 @@ impl Startup {
 
     /// Whether every component starts, on at least one node.
     pub fn is_full_cluster(&self) -> bool {
-        self.selection.is_complete && !self.cluster.nodes.is_empty()
+        self.selection.is_complete && (!self.cluster.nodes.is_empty() || self.spec.simulated_nodes > 0)
     }
 
     /// Submits the plan, and waits for the machine.
@@ -211,10 +211,15 @@ impl Startup {
     async fn register(&self, api: &AdminClient, started: &[&str]) -> anyhow::Result<()> {
         let Self { state, spec, .. } = self;
         // A kubelet sets its labels only on a new Node.
+        let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": spec.zone}}});
         let fixed = self.planned.nodes.iter().filter(|(n, _)| !self.cluster.pooled.contains_key(n));
         for (_, name) in fixed.filter(|_| spec.zone.is_some() && self.selection.has("kubelet")) {
-            let labels = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": spec.zone}}});
             api.merge(&format!("/api/v1/nodes/{name}"), &labels).await?;
+        }
+        if spec.zone.is_some() && self.selection.has("simulator") {
+            for number in 1..=spec.simulated_nodes {
+                api.merge(&format!("/api/v1/nodes/node-{number}"), &labels).await?;
+            }
         }
         // `why` would report an expired Lease as a proxy that has failed.
         for (_, name) in self.planned.nodes.iter().filter(|_| spec.is_disabled("proxy")) {

@@ -18,6 +18,10 @@ use crate::supervision;
 /// what happens to its Node.
 pub fn remove(state: &StateDir, name: &str) -> anyhow::Result<String> {
     let mut cluster = state.cluster()?.with_context(|| format!("there is no cluster in {}", state.root().display()))?;
+    ensure!(
+        state.spec()?.is_none_or(|spec| spec.simulated_nodes == 0),
+        "the nodes are simulated; run `up` with a lower --simulated-nodes, and then `kubectl delete node {name}`"
+    );
     ensure!(cluster.pooled_number(name).is_none(), "{name} belongs to a NodePool; use `kubectl scale nodepool`");
     let n = cluster.nodes.keys().copied().find(|n| name == cluster.node_name(*n));
     let n = n.with_context(|| format!("the cluster has no node {name:?}; `trireme status` lists its nodes"))?;

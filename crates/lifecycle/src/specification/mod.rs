@@ -41,7 +41,7 @@ pub(crate) use self::{
 use crate::{Progress, converge};
 
 /// The fields whose objects only a start applies.
-const ADDONS: [&str; 4] = ["manifests", "ingress", "gatewayApiCrds", "registry"];
+const ADDONS: [&str; 5] = ["dockerLogin", "manifests", "ingress", "gatewayApiCrds", "registry"];
 
 /// Sets and unsets fields, and restarts the services that they affect, unless the machine is stopped. Relative paths start
 /// from `directory`.

@@ -11,7 +11,6 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 pub(crate) const CNI_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 /// The plugins that the Pod network uses.
 pub(crate) const CNI_PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
-const CAP_SYS_RESOURCE: u64 = 1 << 24;
 
 /// The first directory of `CNI_PATH` or [`CNI_DIRECTORIES`] that has every plugin.
 pub(crate) fn cni_directory() -> Option<PathBuf> {
@@ -22,11 +21,8 @@ pub(crate) fn cni_directory() -> Option<PathBuf> {
 
 /// Whether processes may lower their OOM score, which takes `CAP_SYS_RESOURCE` in the initial user namespace.
 pub(crate) fn can_lower_oom_score() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let effective = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
     let is_remapped = |map: String| map.split_whitespace().ne(["0", "0", "4294967295"]);
-    effective.is_some_and(|bits| bits & CAP_SYS_RESOURCE != 0)
-        && !fs::read_to_string("/proc/self/uid_map").is_ok_and(is_remapped)
+    super::capabilities::has_sys_resource() && !fs::read_to_string("/proc/self/uid_map").is_ok_and(is_remapped)
 }
 
 /// Whether overlayfs can keep its layers in `directory`. It cannot on overlayfs, NFS, eCryptfs or older ZFS.

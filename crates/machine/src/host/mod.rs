@@ -2,6 +2,7 @@
 
 pub mod arp;
 pub mod bridge;
+pub mod capabilities;
 pub mod cgroup;
 pub(crate) mod cni;
 pub(crate) mod features;

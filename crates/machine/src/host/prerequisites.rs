@@ -1,17 +1,16 @@
 //! Checks that a host can run nodes, and names a remedy for each missing prerequisite.
 
-use std::{fs, os::unix::net::UnixStream, path::Path};
+use std::{os::unix::net::UnixStream, path::Path};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use trireme_cluster::{COMPONENTS, Component, Replacements, Scope};
 
-use super::{features, firewall};
+use super::{capabilities, features, firewall};
 use crate::binaries;
 
 /// The binaries with which the bridge and the nodes' namespaces are created, whichever component runs there.
 const NETWORK_TOOLS: [&str; 3] = ["ip", "nft", "nsenter"];
-/// The capabilities that those binaries and the runtime need, with their numbers in `linux/capability.h`.
-const CAPABILITIES: [(&str, u8); 2] = [("CAP_NET_ADMIN", 12), ("CAP_SYS_ADMIN", 21)];
+const KERNEL_PROBE: &str = include_str!("kernel-features.sh");
 
 /// Checks that this host can run a whole node.
 pub fn check_node(replacements: &Replacements) -> anyhow::Result<()> {
@@ -30,26 +29,33 @@ pub fn check(is_selected: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     if !super::is_root() {
         missing.insert(0, "a node needs root privileges; run this command with sudo".to_owned());
     } else {
-        let status = fs::read_to_string("/proc/self/status").context("/proc/self/status")?;
-        let lacking = lacking_capabilities(&status)?;
+        let lacking = capabilities::lacking_for_nodes()?;
         if !lacking.is_empty() {
             let lacking = lacking.join(" and ");
             missing.insert(0, format!("root lacks {lacking} here; start this container with --privileged"));
         }
     }
-    if !missing.is_empty() {
-        bail!("cannot start nodes:\n  - {}", missing.join("\n  - "));
-    }
-    Ok(())
+    refuse(&missing)
 }
 
-/// The [`CAPABILITIES`] that a process with this `/proc/PID/status` does not have.
-fn lacking_capabilities(status: &str) -> anyhow::Result<Vec<&'static str>> {
-    let set = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let set = u64::from_str_radix(set.context("the process status lists no capabilities")?.trim(), 16)?;
+/// Checks that the kernel has what a node needs, once [`check`] has passed. The error has one missing item per line.
+pub fn check_kernel(has_nftables_proxy: bool) -> anyhow::Result<()> {
+    let mut arguments = vec!["-c", KERNEL_PROBE, "kernel-features.sh"];
+    if has_nftables_proxy {
+        arguments.push("proxy");
+    }
+    // Without root, Pods run without limits if no cgroup is delegated.
+    if !super::rootless::is_inside() {
+        arguments.push("cgroups");
+    }
 
-    let lacking = CAPABILITIES.into_iter().filter(|(_, number)| set & (1 << number) == 0);
-    Ok(lacking.map(|(name, _)| name).collect())
+    let missing = super::run("sh", &arguments).context("failed to check the kernel's features")?;
+    refuse(&Vec::from_iter(missing.lines().map(str::to_owned)))
+}
+
+fn refuse(missing: &[String]) -> anyhow::Result<()> {
+    ensure!(missing.is_empty(), "cannot start nodes:\n  - {}", missing.join("\n  - "));
+    Ok(())
 }
 
 /// One line for each program that the selected components of a node need, and that is not installed.

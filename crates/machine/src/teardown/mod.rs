@@ -51,7 +51,7 @@ pub fn stop(state: &StateDir) -> anyhow::Result<usize> {
     for location in former_locations.iter().chain([state]) {
         count += errors.record(location.processes().stop_orphans()).unwrap_or_default();
         if host::is_root() {
-            if had_nodes {
+            if had_nodes && !has_failed_to_start_nodes(state) {
                 count += clean_up_nodes(state, location, cluster.as_ref(), &mut errors);
             }
             errors.record(host::sysctls::restore(&location.id()));
@@ -62,6 +62,15 @@ pub fn stop(state: &StateDir) -> anyhow::Result<usize> {
     let kubelet_dir = errors.record(joined::kubelet_dir(state)).flatten();
     errors.record(unmount_below(kubelet_dir.as_slice()));
     errors.into_result().map(|()| count)
+}
+
+/// Whether an `up` has recorded nodes where root cannot create any, as releases before 0.1.5 did in an ordinary container.
+/// Nothing of them exists then, and every attempt to remove it would fail.
+fn has_failed_to_start_nodes(state: &StateDir) -> bool {
+    let lacks_capabilities = host::capabilities::lacking_for_nodes().is_ok_and(|lacking| !lacking.is_empty());
+    lacks_capabilities
+        && !host::has_link(&format!("trb-{}", state.id()))
+        && !state.run_dir().join("containerd-1.sock").exists()
 }
 
 /// Stops the agent and the services, stage by stage. After the first stage it also stops the Pods of each containerd

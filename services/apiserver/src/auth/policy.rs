@@ -17,6 +17,8 @@ const TRIREME_ROLE_BINDINGS: &str = include_str!("policy/own-role-bindings.txt")
 /// The bindings that let every user query the recorder, which then checks their access to the object, and let
 /// components send it spans.
 pub(crate) const RECORDER_BINDINGS: [&str; 2] = ["trireme:history-reader", "trireme:span-writer"];
+/// The name of the roles and bindings that only a cluster with simulated nodes has.
+pub(crate) const SIMULATOR: &str = "trireme:simulator";
 
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";

@@ -19,6 +19,9 @@ pub(crate) struct TestingArgs {
     /// Serve ClockAdvances, with which an administrator moves the clock ahead. The controllers need the same flag.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_test_clock: bool,
+    /// Let the user trireme:simulator run simulated nodes, and answer the requests for their Pods' logs and commands.
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) enable_simulated_nodes: bool,
     /// Run as a fork, which loads the objects that `trireme fork` has put in this directory and calls no other server.
     #[arg(long, value_name = "DIR")]
     pub(crate) fork_dir: Option<PathBuf>,

@@ -34,6 +34,7 @@ pub(crate) struct Roles {
     bindings: Arc<Kind>,
     /// Whether the change feed is enabled for a recorder. If not, users have exactly upstream's default permissions.
     has_recorder: bool,
+    has_simulator: bool,
 }
 
 impl Roles {
@@ -46,7 +47,13 @@ impl Roles {
             cluster_bindings: deps.kind(GROUP, "clusterrolebindings")?,
             bindings: deps.kind(GROUP, "rolebindings")?,
             has_recorder: deps.config.enable_change_feed,
+            has_simulator: deps.config.testing.enable_simulated_nodes,
         })
+    }
+
+    /// Whether this cluster gets the default roles and bindings of this name.
+    fn is_wanted(&self, name: &str) -> bool {
+        self.has_simulator || name != policy::SIMULATOR
     }
 
     /// Deletes a default binding that refers to the wrong role.
@@ -74,7 +81,7 @@ impl BootstrapController for Roles {
 
     async fn run(&self) -> Result<(), Status> {
         let policy = policy::roles();
-        let roles = policy.iter().map(policy::Role::object).map(|object| {
+        let roles = policy.iter().filter(|role| self.is_wanted(&role.name)).map(policy::Role::object).map(|object| {
             let kind = if meta::namespace(&object).is_empty() { &self.cluster_roles } else { &self.roles };
             (kind.clone(), object)
         });
@@ -82,6 +89,7 @@ impl BootstrapController for Roles {
         let bindings: Vec<(Arc<Kind>, Value)> = policy::bindings()
             .iter()
             .filter(|binding| self.has_recorder || !policy::RECORDER_BINDINGS.contains(&binding.name.as_str()))
+            .filter(|binding| self.is_wanted(&binding.name))
             .map(policy::Binding::object)
             .map(|object| {
                 let kind = if meta::namespace(&object).is_empty() { &self.cluster_bindings } else { &self.bindings };

@@ -114,6 +114,7 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
             | "system:kube-proxy"
             | "system:apiserver"
             | "trireme:local-path"
+            | "trireme:simulator"
     );
     is_listed || in_kube_system || user.node_name().is_some()
 }

@@ -67,6 +67,7 @@ struct Inner {
     saved_logs: Option<std::path::PathBuf>,
     /// Whether this is a test server, whose Nodes may be simulated.
     is_disposable: bool,
+    has_simulated_nodes: bool,
     pods: Arc<Kind>,
     budgets: Arc<Kind>,
 }
@@ -120,6 +121,7 @@ impl Subresources {
             aggregation,
             saved_logs: config.testing.fork_dir.as_ref().map(|dir| dir.join("pods")),
             is_disposable: config.testing.disposable,
+            has_simulated_nodes: config.testing.disposable || config.testing.enable_simulated_nodes,
             rejects_redirects: config.aggregator_reject_forwarding_redirect,
         };
         Ok(Self { inner: Arc::new(inner) })

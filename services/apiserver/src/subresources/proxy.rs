@@ -65,6 +65,7 @@ impl Subresources {
         let (scheme, name, port) = split_scheme_name_port(&info.name);
         match info.resource.as_str() {
             "nodes" => {
+                self.check_node_proxy(name)?;
                 let mut location = self.inner.kubelets.locate(name).await?;
                 location.untrusted = true;
                 if let Some(port) = port {
@@ -80,6 +81,7 @@ impl Subresources {
             }
             "pods" => {
                 let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, name).await?.value();
+                self.check_pod_proxy(&pod)?;
                 let host = pod["status"]["podIPs"][0]["ip"].as_str().unwrap_or_default();
                 if !host.parse().is_ok_and(is_global_unicast) {
                     return Err(Status::bad_request("address not allowed"));
@@ -106,9 +108,9 @@ impl Subresources {
         }
     }
 
-    /// Returns an endpoint's address if it refers to a Pod in this namespace that has that address. An EndpointSlice
+    /// Returns an endpoint's address and Pod, if it refers to a Pod in this namespace that has that address. An EndpointSlice
     /// alone is not trusted as a proxy target.
-    fn verified_pod_address(&self, namespace: &str, endpoint: &Value) -> Option<String> {
+    fn verified_pod_address(&self, namespace: &str, endpoint: &Value) -> Option<(String, Value)> {
         let address = endpoint["addresses"][0].as_str()?;
         let target = &endpoint["targetRef"];
         if target["namespace"] != namespace {
@@ -116,7 +118,7 @@ impl Subresources {
         }
         let pod = self.inner.objects.reader().get(&self.inner.pods, namespace, target["name"].as_str()?)?.value();
         let has_address = pod["status"]["podIPs"].as_array()?.iter().any(|ip| ip["ip"] == address);
-        has_address.then(|| address.to_owned())
+        has_address.then(|| (address.to_owned(), pod))
     }
 
     async fn service_backend(
@@ -147,7 +149,8 @@ impl Subresources {
             let mut ready = ready_endpoints(&slice, &port_name);
             let found =
                 ready.find_map(|(endpoint, port)| Some((self.verified_pod_address(namespace, endpoint)?, port)));
-            if let Some((host, port)) = found {
+            if let Some(((host, pod), port)) = found {
+                self.check_pod_proxy(&pod)?;
                 return Ok(Location { host, port, tls: scheme == "https", untrusted: true, is_third_party: true });
             }
         }

@@ -1,4 +1,4 @@
-//! `pods/exec` and `pods/log` on the simulated nodes of a test server, which return what a test has scripted.
+//! `pods/exec` and `pods/log` on simulated nodes, which return what the user has scripted.
 //!
 //! `script` chooses the result of a command, and `session` sends it to the client.
 
@@ -17,10 +17,28 @@ use super::{Subresources, saved_logs};
 use crate::input::options::bool_param;
 use crate::types::Request;
 
+const NOTHING_LISTENS: &str = "no container runs on a simulated node";
+
 impl Subresources {
     pub(super) fn is_simulated(&self, pod: &Value) -> bool {
-        let node = || self.cached("nodes", tree::text(pod, &["spec", "nodeName"]));
-        self.inner.is_disposable && meta::label(&node(), NODE_LABEL) == Some("true")
+        self.is_simulated_node(tree::text(pod, &["spec", "nodeName"]))
+    }
+
+    fn is_simulated_node(&self, name: &str) -> bool {
+        self.inner.has_simulated_nodes && meta::label(&self.cached("nodes", name), NODE_LABEL) == Some("true")
+    }
+
+    /// A simulated node's address is made up, so a connection would reach a stranger or time out.
+    pub(super) fn check_node_proxy(&self, name: &str) -> Result<(), Status> {
+        if self.is_simulated_node(name) { Err(Status::bad_request(NOTHING_LISTENS)) } else { Ok(()) }
+    }
+
+    /// So is the address of its Pods, except that a test may write one of its own.
+    pub(super) fn check_pod_proxy(&self, pod: &Value) -> Result<(), Status> {
+        if self.inner.is_disposable {
+            return Ok(());
+        }
+        self.check_node_proxy(tree::text(pod, &["spec", "nodeName"]))
     }
 
     pub(super) fn simulate_exec(
@@ -40,7 +58,13 @@ impl Subresources {
     pub(super) fn simulate_logs(&self, pod: &Value, request: &Request) -> Result<String, Status> {
         let missing =
             format!("no container runs on a simulated node; script its log with the annotation {LOGS_ANNOTATION}");
-        let log = self.annotations(pod, LOGS_ANNOTATION).into_iter().next().ok_or(Status::bad_request(missing))?;
+        let log = match self.annotations(pod, LOGS_ANNOTATION).into_iter().next() {
+            Some(scripted) => scripted,
+            // A test must not take the notice for its application's output.
+            None if self.inner.is_disposable => return Err(Status::bad_request(missing)),
+            None => missing,
+        };
+
         let has_restarted =
             tree::items(&pod["status"]["containerStatuses"]).any(|it| it["lastState"]["terminated"].is_object());
         if bool_param(request, "previous") == Some(true) && !has_restarted {
