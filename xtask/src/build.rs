@@ -144,6 +144,15 @@ pub(crate) fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
     Ok(cargo)
 }
 
+/// The reason why a build cannot finish in this machine's memory, if there is one.
+pub(crate) fn lack_of_memory() -> anyhow::Result<Option<String>> {
+    let result = jobs_script("1").output().context("cannot run sh")?;
+    if result.status.success() {
+        return Ok(None);
+    }
+    Ok(Some(String::from_utf8_lossy(&result.stderr).trim().to_owned()))
+}
+
 /// Compiles every package with `RUSTFLAGS` and this flag, which may contain spaces.
 pub(crate) fn set_rustc_flag(cargo: &mut Command, flag: &str) {
     let inherited = env::var("RUSTFLAGS").unwrap_or_default();

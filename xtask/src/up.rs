@@ -1,19 +1,45 @@
 //! `cargo xtask up`: set up, build, run `trireme up`.
 
+mod checks;
+
 use std::{
     path::Path,
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use crate::{
     build::{self, Profile},
-    host::{self, Capability},
+    host,
     run::command,
     setup::{self, requirements},
     sudo,
 };
+
+const OWN_OPTIONS: [&str; 2] = ["--dev", "--no-build"];
+/// The options of `trireme up` that mean the same with simulated nodes. Any other one is about real nodes.
+const CONTROL_PLANE_OPTIONS: [&str; 17] = [
+    "--api-name",
+    "--api-port",
+    "--controllers",
+    "--database-url",
+    "--examples",
+    "--foreground",
+    "--keep-options",
+    "--manifests",
+    "--name",
+    "--no-console",
+    "--no-examples",
+    "--no-metrics-server",
+    "--no-recorder",
+    "--otlp",
+    "--state-dir",
+    "--store-members",
+    "--zone",
+];
+/// The services that run with simulated nodes too, as `--set` names them.
+const CONTROL_PLANE_SERVICES: [&str; 6] = ["apiserver", "console", "controllers", "recorder", "scheduler", "store"];
 
 /// Sets up a bare machine, and then runs `trireme up`, passing on its output and exit code unchanged.
 ///
@@ -27,55 +53,100 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     if has("--help") || has("-h") {
         return help(&trireme);
     }
+
+    let must_build = !has("--no-build");
+    ensure!(must_build || trireme.is_file(), "nothing is built yet: run without --no-build");
+
+    // `trireme up` checks the host too, but only after the build.
     let selection = Selection::parse(arguments);
-    if selection.has_nodes() {
-        // `trireme up` checks this too, but only after the build.
-        ensure!(
-            host::has_capability(Capability::NetAdmin)? && host::has_capability(Capability::SysAdmin)?,
-            "a node needs the capabilities CAP_NET_ADMIN and CAP_SYS_ADMIN; start this container with --privileged, or \
-             start the control plane alone with --nodes 0"
-        );
-    }
-    if selection.has_nodes() && !host::is_root() {
-        eprintln!(
-            "xtask: sudo installs missing packages and starts the node; it may ask for your password again after the build"
-        );
-        ensure!(
-            sudo::is_permitted(),
-            "a node needs root, but sudo is missing or has refused; start the control plane alone with --nodes 0"
-        );
-    }
+    let build_obstacles = if must_build { checks::of_build(profile)? } else { Vec::new() };
+    let may_install = must_build && build_obstacles.is_empty();
+    let node_obstacles = if selection.has_nodes() { checks::of_nodes(&selection, may_install)? } else { Vec::new() };
+    let nodes = choose_nodes(&selection, &build_obstacles, &node_obstacles)?;
+    report_fallback(nodes, &node_obstacles);
     report_missing_kubectl();
-    if has("--no-build") {
-        ensure!(trireme.is_file(), "nothing is built yet: run without --no-build");
-    } else {
-        install(&selection)?;
-        eprintln!(
-            "xtask: {}",
-            match profile {
-                _ if trireme.is_file() => "rebuilding Trireme if its sources have changed",
-                Profile::Dev => "building Trireme without optimization; a first build takes several minutes",
-                _ => "building Trireme; a first build takes many minutes, and far fewer with --dev",
-            }
-        );
-        build::trireme(profile)?;
+
+    if must_build {
+        build(profile, nodes)?;
     }
-    let mut up = if selection.has_nodes() { sudo::as_root(&trireme) } else { command(&trireme) };
-    let is_own = |argument: &&String| ["--dev", "--no-build"].contains(&argument.as_str());
-    let exit_code = exit_code(up.arg("up").args(arguments.iter().filter(|argument| !is_own(argument))))?;
-    // The build has scrolled the first report away.
-    if exit_code == ExitCode::SUCCESS && !has("--no-build") {
-        report_missing_kubectl();
+
+    let mut up = if nodes == Nodes::Real { sudo::as_root(&trireme) } else { command(&trireme) };
+    up.arg("up").args(arguments.iter().filter(|argument| !OWN_OPTIONS.contains(&argument.as_str())));
+    if nodes == Nodes::SimulatedInstead {
+        up.arg("--simulated-nodes");
+    }
+    let exit_code = exit_code(&mut up)?;
+
+    // The build and the start have scrolled the first reports away.
+    if exit_code == ExitCode::SUCCESS {
+        report_fallback(nodes, &node_obstacles);
+        if must_build {
+            report_missing_kubectl();
+        }
     }
     Ok(exit_code)
 }
 
-/// Installs what the build and the cluster need. The control plane alone needs no root, so it never uses sudo.
-fn install(selection: &Selection<'_>) -> anyhow::Result<()> {
-    if !selection.has_nodes() {
-        return setup::check(&[requirements::STATIC_LIBC]);
+/// The nodes that the cluster gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Nodes {
+    Real,
+    /// The options ask for no real node.
+    NoneNeeded,
+    /// The host cannot run a real one, and no option insists on it.
+    SimulatedInstead,
+}
+
+/// Fails with every obstacle, unless simulated nodes avoid them all.
+fn choose_nodes(selection: &Selection<'_>, of_build: &[String], of_nodes: &[String]) -> anyhow::Result<Nodes> {
+    if !of_build.is_empty() {
+        bail!("cannot start Trireme here:{}", list(&[of_build, of_nodes].concat()));
     }
-    setup::install_with_sudo(&[vec![requirements::STATIC_LIBC], requirements::for_components(&selection.only)].concat())
+    if !selection.has_nodes() {
+        return Ok(Nodes::NoneNeeded);
+    }
+    if of_nodes.is_empty() {
+        return Ok(Nodes::Real);
+    }
+    ensure!(
+        !selection.has_node_option,
+        "cannot start nodes:{}\nUse --simulated-nodes for a cluster whose Pods become Ready without running, or \
+         --nodes 0 for only the control plane.",
+        list(of_nodes)
+    );
+    Ok(Nodes::SimulatedInstead)
+}
+
+fn list(lines: &[String]) -> String {
+    String::from_iter(lines.iter().map(|line| format!("\n  - {line}")))
+}
+
+fn report_fallback(nodes: Nodes, obstacles: &[String]) {
+    if nodes == Nodes::SimulatedInstead {
+        eprintln!(
+            "\nxtask: using --simulated-nodes, so no container runs. A real node cannot start here:{}\n",
+            list(obstacles)
+        );
+    }
+}
+
+/// A cluster without real nodes needs no root, so its build never uses sudo.
+fn build(profile: Profile, nodes: Nodes) -> anyhow::Result<()> {
+    if nodes == Nodes::Real {
+        setup::install_with_sudo(&[requirements::STATIC_LIBC])?;
+    } else {
+        setup::install(&[requirements::STATIC_LIBC])?;
+    }
+
+    eprintln!(
+        "xtask: {}",
+        match profile {
+            _ if profile.directory().join("trireme").is_file() => "rebuilding Trireme if its sources have changed",
+            Profile::Dev => "building Trireme without optimization; a first build takes several minutes",
+            _ => "building Trireme; a first build takes many minutes, and far fewer with --dev",
+        }
+    );
+    build::trireme(profile)
 }
 
 fn report_missing_kubectl() {
@@ -114,6 +185,8 @@ fn exit_code(command: &mut Command) -> anyhow::Result<ExitCode> {
 struct Selection<'a> {
     only: Vec<&'a str>,
     zero_nodes: bool,
+    /// Whether an option says which nodes to start, or how.
+    has_node_option: bool,
 }
 
 impl<'a> Selection<'a> {
@@ -126,8 +199,14 @@ impl<'a> Selection<'a> {
             match option {
                 "--only" => selection.only.extend(value().split(',')),
                 "--nodes" => selection.zero_nodes = value().parse() == Ok(0_u8),
+                "--simulated-nodes" => selection.zero_nodes = true,
+                "--set" if CONTROL_PLANE_SERVICES.contains(&value().split('.').next().unwrap_or_default()) => continue,
+                _ if OWN_OPTIONS.contains(&option) || CONTROL_PLANE_OPTIONS.contains(&option) => continue,
+                // The value of another option.
+                _ if !option.starts_with("--") => continue,
                 _ => {}
             }
+            selection.has_node_option = true;
         }
         selection
     }
@@ -162,6 +241,30 @@ mod tests {
         {
             assert!(!has_nodes(line), "{line}");
         }
+    }
+
+    #[test]
+    fn only_a_command_that_says_nothing_of_nodes_falls_back_to_simulated_ones() {
+        let choose = |line: &str, of_build: &[&str], of_nodes: &[&str]| {
+            let owned = |words: &[&str]| Vec::from_iter(words.iter().map(ToString::to_string));
+            let arguments = owned(&Vec::from_iter(line.split_whitespace()));
+            choose_nodes(&Selection::parse(&arguments), &owned(of_build), &owned(of_nodes))
+        };
+
+        for line in ["", "--dev --name dev --controllers=4", "--set apiserver.v=2 --examples"] {
+            assert_eq!(choose(line, &[], &[]).unwrap(), Nodes::Real, "{line}");
+            assert_eq!(choose(line, &[], &["no sudo"]).unwrap(), Nodes::SimulatedInstead, "{line}");
+        }
+        for line in ["--nodes 1", "--ingress", "--config c.yaml", "--set=kubelet.max-pods=9", "--only kubelet"] {
+            let refusal = choose(line, &[], &["no sudo"]).unwrap_err().to_string();
+            assert!(refusal.contains("no sudo") && refusal.contains("--simulated-nodes"), "{line}: {refusal}");
+        }
+        for line in ["--nodes 0", "--simulated-nodes", "--simulated-nodes 3"] {
+            assert_eq!(choose(line, &[], &[]).unwrap(), Nodes::NoneNeeded, "{line}");
+        }
+
+        let refusal = choose("", &["no memory", "no disk"], &["no sudo"]).unwrap_err().to_string();
+        assert!(refusal.ends_with("\n  - no memory\n  - no disk\n  - no sudo"), "{refusal}");
     }
 
     #[test]
