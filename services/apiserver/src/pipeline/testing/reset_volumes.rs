@@ -57,6 +57,16 @@ pub(super) fn restore(
             volume["status"]["phase"] = json!("Released");
             (Some(volume), Some(Files::Retained))
         }
+        // Only the object says where the files are, and that they are to be kept.
+        (None, Some(current))
+            if current["spec"][POLICY] == "Retain" && (is_provisioned(current) || was_bound(current)) =>
+        {
+            let mut volume = current.clone();
+            if !has_claim && was_bound(current) {
+                volume["status"]["phase"] = json!("Released");
+            }
+            (Some(volume), None)
+        }
         // No provisioner learns of this deletion, so the files stay.
         (None, _) => (None, None),
     }
@@ -69,7 +79,7 @@ pub(super) fn retained_for(volume: &Value) -> Option<&str> {
 /// Hands a retained volume back to its provisioner for deletion, unless an administrator has put it to use again.
 pub(super) fn stop_retaining(volume: &mut Value) {
     tree::remove(volume, &["metadata", "annotations", RETAINED_FOR]);
-    if is_released(volume) && volume["spec"]["claimRef"]["uid"].is_string() {
+    if is_released(volume) && was_bound(volume) {
         volume["spec"][POLICY] = json!("Delete");
     }
 }
@@ -85,6 +95,10 @@ fn is_being_reclaimed(volume: &Value) -> bool {
 
 fn is_released(volume: &Value) -> bool {
     volume["status"]["phase"] == "Released"
+}
+
+fn was_bound(volume: &Value) -> bool {
+    volume["spec"]["claimRef"]["uid"].is_string()
 }
 
 fn is_revived(volume: &Value) -> bool {
@@ -135,6 +149,23 @@ mod tests {
     }
 
     #[test]
+    fn a_newer_volume_with_the_policy_retain_only_loses_its_claim() {
+        let (bound, released) = (volume("Retain", "Bound"), volume("Retain", "Released"));
+        for (current, undo) in [(&bound, Some("undo")), (&bound, None), (&released, Some("second"))] {
+            assert_eq!(restore(None, Some(current), false, undo), (Some(released.clone()), None));
+        }
+        assert_eq!(restore(Some(&bound), Some(&released), true, Some("redo")), (Some(bound.clone()), None));
+        assert_eq!(restore(None, Some(&bound), true, None), (Some(bound.clone()), None));
+
+        // One that an administrator has created stays too, unless no claim has ever used it.
+        let mut manual = released;
+        manual["metadata"] = json!({});
+        assert_eq!(restore(None, Some(&manual), false, None), (Some(manual.clone()), None));
+        manual["spec"]["claimRef"] = Value::Null;
+        assert_eq!(restore(None, Some(&manual), false, None), (None, None));
+    }
+
+    #[test]
     fn a_volume_whose_claim_was_pending_in_the_checkpoint_stays() {
         let bound = volume("Delete", "Bound");
         assert_eq!(restore(None, Some(&bound), true, Some("undo")), (Some(bound), None));
@@ -143,7 +174,8 @@ mod tests {
     #[test]
     fn a_rescued_volume_is_not_handed_back_to_its_provisioner() {
         let rescued = volume("Retain", "Bound");
-        assert_eq!(restore(Some(&volume("Delete", "Released")), Some(&rescued), false, Some("undo")), (None, None));
+        let (restored, _) = restore(Some(&volume("Delete", "Released")), Some(&rescued), false, Some("undo"));
+        assert_eq!(restored, Some(volume("Retain", "Released")));
         let (restored, _) = restore(Some(&volume("Delete", "Bound")), Some(&volume("Retain", "Released")), true, None);
         assert_eq!(restored, Some(rescued));
     }
