@@ -66,7 +66,7 @@ impl Engine {
         let previous = self.read_last_reset().await?;
         reset["status"] = json!({"user": context.user.name, "checkpointUID": uid});
         if !self.testing.is_disposable && reset["spec"]["discard"] != true {
-            let previous = self.if_reversible(previous.as_ref().map(|previous| previous.value())).await;
+            let previous = self.if_reversible(previous.as_ref().map(|previous| previous.value())).await?;
             undo::announce(&mut reset, previous.as_ref(), context.now);
         }
         // This also shows that every value can be decrypted, before anything is changed.

@@ -171,16 +171,36 @@ impl Engine {
     }
 
     /// A Reset whose Checkpoint was deleted ends its series.
-    pub(super) async fn if_reversible(&self, reset: Option<Value>) -> Option<Value> {
-        let kind = self.testing.checkpoints.as_ref()?;
-        let checkpoint = Objects::get(self, kind, "", name(reset.as_ref()?)?).await;
-        reset.filter(|_| checkpoint.is_ok())
+    pub(super) async fn if_reversible(&self, reset: Option<Value>) -> Result<Option<Value>, Status> {
+        let (Some(kind), Some(name)) = (self.testing.checkpoints.as_ref(), reset.as_ref().and_then(name)) else {
+            return Ok(None);
+        };
+
+        let exists = exists(Objects::get(self, kind, "", name).await)?;
+        Ok(if exists { reset } else { None })
+    }
+}
+
+/// A read that fails does not show that a Checkpoint was deleted. A new series could evict one that is still needed.
+fn exists<T>(read: Result<T, Status>) -> Result<bool, Status> {
+    match read {
+        Ok(_) => Ok(true),
+        Err(status) if status.is_not_found() => Ok(false),
+        Err(status) => Err(status),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_not_found_means_that_a_checkpoint_was_deleted() {
+        let not_found = serde_json::from_value(json!({"reason": "NotFound", "code": 404})).unwrap();
+        assert_eq!(exists(Ok(())), Ok(true));
+        assert_eq!(exists::<()>(Err(not_found)), Ok(false));
+        exists::<()>(Err(Status::internal("the store is unavailable"))).unwrap_err();
+    }
 
     /// Resets at these minutes, and returns the minutes of the checkpoints that are left.
     fn survivors(minutes: impl IntoIterator<Item = i64>, mebibytes: u64) -> Vec<i64> {
