@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::Read as _;
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -159,16 +159,40 @@ impl DeviceMounter {
             return Ok(());
         }
         let device = self.record.resolve_device()?;
+        let mut options = self.options.iter().flat_map(|options| options.split(','));
+        let is_read_only = self.record.read_only || options.any(|option| option == "ro");
         if is_empty(&device)? {
             self.format(&device)?;
-        } else if !self.options.iter().flat_map(|options| options.split(',')).any(|option| option == "ro") {
+        } else if !is_read_only {
             repair(&device)?;
         }
+
+        // The mounts of a device share its file system, so a further one has to start in the mode of the others.
+        let wanted = if is_read_only { Access::ReadOnly } else { Access::Writable };
+        let initial = mounted_access(&device)?.unwrap_or(wanted);
         create_private_dir(target)?;
         let mut mount = Command::new("mount");
         mount.args(["-t", self.fs_type.as_deref().unwrap_or("auto")]);
         mount.args(self.options.iter().flat_map(|option| ["-o", option]));
-        run(mount.arg("--").arg(&device).arg(target), &[0]).map(drop)
+        match initial {
+            Access::ReadOnly => mount.args(["-o", "ro"]),
+            Access::Writable if is_read_only => mount.args(["-o", "rw"]),
+            // `mount` falls back to read-only for a write-protected device.
+            Access::Writable => &mut mount,
+        };
+        run(mount.arg("--").arg(&device).arg(target), &[0])?;
+
+        match (wanted, mounted_access(&device)?) {
+            (Access::ReadOnly, Some(Access::Writable)) => remount(target, "bind,ro"),
+            // The readers' own mounts stay read-only.
+            (Access::Writable, Some(Access::ReadOnly)) => {
+                if let Err(error) = remount(target, "rw") {
+                    tracing::warn!(?device, %error, "failed to make the file system writable");
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn format(&self, device: &Path) -> Result<()> {
@@ -183,6 +207,30 @@ impl DeviceMounter {
         }
         run(Command::new(format!("mkfs.{fs_type}")).arg("-q").arg(device), &[0]).map(drop)
     }
+}
+
+#[derive(Clone, Copy)]
+enum Access {
+    ReadOnly,
+    Writable,
+}
+
+/// The mode of the device's file system, if it is mounted anywhere.
+fn mounted_access(device: &Path) -> Result<Option<Access>> {
+    let number = fs::metadata(device).map_err(|error| Error::io("inspect", device, error))?.rdev();
+    let number = format!("{}:{}", nix::sys::stat::major(number), nix::sys::stat::minor(number));
+    let table = Path::new("/proc/thread-self/mountinfo");
+    let table = fs::read(table).map_err(|error| Error::io("read", table, error))?;
+
+    // The third field is the device, and the last has the file system's options, starting with its mode.
+    let table = String::from_utf8_lossy(&table);
+    let line = table.lines().find(|line| line.split(' ').nth(2) == Some(&number));
+    let options = line.and_then(|line| line.rsplit(' ').next());
+    Ok(options.map(|options| if options.starts_with("ro") { Access::ReadOnly } else { Access::Writable }))
+}
+
+fn remount(target: &Path, options: &str) -> Result<()> {
+    run(Command::new("mount").args(["-o", &format!("remount,{options}"), "--"]).arg(target), &[0]).map(drop)
 }
 
 /// Whether the device has neither a file system nor a partition table, nor any other known signature.
@@ -248,6 +296,35 @@ mod tests {
         mount("freeb 1 50").unwrap();
         let error = mount("clri <2>").unwrap_err().to_string();
         assert!(error.contains("could not correct them"), "{error}");
+    }
+
+    #[test]
+    fn a_reader_changes_no_byte_and_shares_the_device_with_a_writer_in_either_order() {
+        let directory = tempfile::tempdir().unwrap();
+        let sh = |script: &str| {
+            let output = run(Command::new("sh").args(["-ec", script]).current_dir(&directory), &[0])?;
+            Result::<_>::Ok(String::from_utf8(output.stdout).unwrap())
+        };
+        let device = sh("mkfs.ext4 -q disk 8M >&2; cp disk before; losetup --find --show disk").unwrap();
+        let mount = |pod: &str| {
+            let claimed = ClaimRef { namespace: "a".into(), claim: "b".into(), volume: "c".into(), gid: None };
+            let record = Record { device: device.trim().into(), is_raw: false, claimed, read_only: pod == "reader" };
+            let mounter = DeviceMounter { record, fs_type: None, options: Vec::new(), fs_group: None, expansion: None };
+            mounter.mount(&directory.path().join(pod))
+        };
+
+        let check = || {
+            mount("reader")?;
+            sh("umount reader; cmp before disk")?;
+            for pods in [["reader", "writer"], ["writer", "reader"]] {
+                pods.into_iter().try_for_each(mount)?;
+                sh("touch writer/file; if touch reader/file; then exit 1; fi; umount reader writer")?;
+            }
+            Result::<_>::Ok(())
+        };
+        let result = check();
+        sh(&format!("umount reader writer || true; losetup --detach {device}")).unwrap();
+        result.unwrap();
     }
 
     #[test]
