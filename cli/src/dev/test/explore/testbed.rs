@@ -179,7 +179,7 @@ impl Testbed {
 
     pub(super) async fn status(&self, slot: Slot) -> anyhow::Result<Status> {
         match self.api.get(&format!("{PATH}/{FAULTS}/{}", self.name(slot))).await {
-            Ok(response) => Ok(Status::deserialize(&response.body["status"]).unwrap_or_default()),
+            Ok(response) => decode_status(&response.body),
             // These are also read at times when they may not exist.
             Err(Outcome::Refused(status)) if status.is_not_found() && matches!(slot, Slot::Fault | Slot::Operator) => {
                 Ok(Status::default())
@@ -229,4 +229,21 @@ fn access(options: &Options) -> ConnectionFlags {
     let mut access = ConnectionFlags::default();
     access.kubeconfig.clone_from(&options.kubeconfig);
     access
+}
+
+/// A Fault has no status until it has seen a request.
+fn decode_status(fault: &Value) -> anyhow::Result<Status> {
+    let status = Option::<Status>::deserialize(&fault["status"]).context("failed to decode the status of a Fault")?;
+    Ok(status.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_absent_status_means_no_requests() {
+        assert!(decode_status(&json!({})).unwrap().requests.is_empty());
+        decode_status(&json!({"status": {"requests": 3}})).unwrap_err();
+    }
 }
