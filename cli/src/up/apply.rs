@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use trireme_inspect::manifests;
 use trireme_lifecycle::admin::{self, AdminClient};
 use trireme_machine::process::POLL_INTERVAL;
+use trireme_machinery::status::Status;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// How long a new custom resource kind or ServiceAccount may take to appear.
@@ -18,8 +19,9 @@ const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a namespace's default ServiceAccount, which the controller workers create once they have started, and
 /// for a webhook whose Pod is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Upstream's `Status` has no reason of its own for these two failures.
 const WEBHOOK_ERROR: &str = "failed calling webhook";
-const TRANSIENT_ERRORS: [&str; 2] = ["error looking up service account", WEBHOOK_ERROR];
+const SERVICE_ACCOUNT_ERROR: &str = "error looking up service account";
 /// The characters to escape in a path segment.
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
@@ -81,19 +83,30 @@ pub(super) async fn check_available(api: &AdminClient, path: &str) -> anyhow::Re
 async fn apply_one(api: &AdminClient, object: &Value, owner: Owner) -> anyhow::Result<String> {
     let started = Instant::now();
     loop {
-        let error = match resolve_path(api, object).await {
+        let (timeout, error) = match resolve_path(api, object).await {
             Ok((path, namespace)) => match api.apply(&path, &request_body(object, namespace, owner)).await {
-                Err(error) if TRANSIENT_ERRORS.iter().any(|text| error.to_string().contains(text)) => error,
-                result => return result.map(|_| path),
+                Ok(_) => return Ok(path),
+                Err(error) => (retry_timeout(object, error.downcast_ref()), error),
             },
-            Err(error) => error,
+            Err(error) => (APPLY_RETRY_TIMEOUT, error),
         };
-        let needs_startup = ["/default: ", WEBHOOK_ERROR].iter().any(|text| error.to_string().contains(text));
-        let timeout = if needs_startup { STARTUP_TIMEOUT } else { APPLY_RETRY_TIMEOUT };
         if started.elapsed() >= timeout {
             return Err(error);
         }
         tokio::time::sleep(POLL_INTERVAL * 5).await;
+    }
+}
+
+/// For how long the API server's refusal of an object may be temporary.
+fn retry_timeout(object: &Value, status: Option<&Status>) -> Duration {
+    match status {
+        Some(status) if status.code >= 500 && status.message.contains(WEBHOOK_ERROR) => STARTUP_TIMEOUT,
+        Some(status) if status.is_forbidden() && status.message.contains(SERVICE_ACCOUNT_ERROR) => {
+            let names = ["serviceAccountName", "serviceAccount"].map(|field| text(&object["spec"][field]));
+            let is_default = names.iter().all(|name| matches!(*name, "" | "default"));
+            if is_default { STARTUP_TIMEOUT } else { APPLY_RETRY_TIMEOUT }
+        }
+        _ => Duration::ZERO,
     }
 }
 
@@ -136,4 +149,22 @@ fn request_body(object: &Value, namespace: Option<&str>, owner: Owner) -> Value 
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_service_account_or_an_unavailable_webhook_is_waited_for() {
+        let timeout = |account: &str, code: u16, message: &str| {
+            let reason = if code == 403 { "Forbidden" } else { "" };
+            let status = serde_json::from_value(json!({"code": code, "reason": reason, "message": message})).unwrap();
+            retry_timeout(&json!({"spec": {"serviceAccountName": account}}), Some(&status))
+        };
+        assert_eq!(timeout("", 403, SERVICE_ACCOUNT_ERROR), STARTUP_TIMEOUT);
+        assert_eq!(timeout("robot", 403, &format!("{SERVICE_ACCOUNT_ERROR} a/default: ")), APPLY_RETRY_TIMEOUT);
+        assert_eq!(timeout("", 500, WEBHOOK_ERROR), STARTUP_TIMEOUT);
+        assert_eq!(timeout("", 422, &format!("invalid value {WEBHOOK_ERROR:?}")), Duration::ZERO);
+    }
 }

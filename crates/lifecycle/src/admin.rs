@@ -13,6 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde_json::Value;
 use trireme_machine::{process::probe, state::StateDir};
+use trireme_machinery::status::Status;
 use trireme_pki::CaName;
 use trireme_service::connect;
 
@@ -120,14 +121,15 @@ impl AdminClient {
 }
 
 fn parse(response: &Response<Bytes>) -> anyhow::Result<Value> {
-    let body = serde_json::from_slice::<Value>(response.body());
-    if !response.status().is_success() {
-        match body.unwrap_or_default()["message"].as_str() {
-            Some(message) => bail!("{message}"),
-            None => bail!("{}", response.status()),
-        }
+    if response.status().is_success() {
+        return Ok(serde_json::from_slice(response.body())?);
     }
-    Ok(body?)
+
+    // A caller can downcast the error to the `Status`.
+    match serde_json::from_slice::<Status>(response.body()) {
+        Ok(status) if !status.message.is_empty() => Err(status.into()),
+        _ => bail!("{}", response.status()),
+    }
 }
 
 /// Checks that an object's condition is True; the error is the condition's message.
@@ -140,4 +142,18 @@ pub fn check_condition(object: &Value, condition_type: &str) -> anyhow::Result<(
         bail!("{}", condition["message"].as_str().unwrap_or_default());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_keeps_its_status() {
+        let refusal =
+            |body: &'static str| parse(&Response::builder().status(403).body(body.into()).unwrap()).unwrap_err();
+        let error = refusal(r#"{"message": "no", "reason": "Forbidden", "code": 403}"#);
+        assert!(error.to_string() == "no" && error.downcast_ref::<Status>().unwrap().is_forbidden());
+        assert_eq!(refusal("<html>").to_string(), "403 Forbidden");
+    }
 }
