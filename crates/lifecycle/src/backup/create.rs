@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use trireme_cluster::Spec;
 use trireme_machine::state::{LocalCluster, StateDir, keys};
@@ -61,6 +61,12 @@ impl Cluster {
             has_external_keys: settings.contains("apiserver.encryption-provider-config"),
             state: Some(state),
         })
+    }
+
+    /// Whether it is a cluster of `trireme up`, and none of its processes runs.
+    fn is_stopped(&self) -> anyhow::Result<bool> {
+        let Some(state) = &self.state else { return Ok(false) };
+        Ok(state.processes().running()?.is_empty())
     }
 }
 
@@ -120,6 +126,9 @@ impl Request<'_> {
         }
         let source = match (Source::connect(&cluster.endpoints, &cluster.pki, self.allow_stale), &cluster.data) {
             (Err(_), Some(data)) if self.allow_stale => Err(data),
+            (Err(_), _) if cluster.is_stopped()? => {
+                bail!("the cluster is stopped; start it with `trireme up`, and then repeat this command")
+            }
             (source, _) => Ok(source?),
         };
         if let (true, Some(state), Some(local)) = (self.files.volumes, &cluster.state, &cluster.local) {
