@@ -4,6 +4,7 @@
 //! reads all of it, such as `docker build .`, so `.trireme` is only a link there.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, DirBuilder, Permissions},
     io::ErrorKind,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink},
@@ -11,12 +12,17 @@ use std::{
 };
 
 use anyhow::Context as _;
-use trireme_machine::{host, shell, state::StateDir};
+use trireme_machine::{
+    host, shell,
+    state::{StateDir, foreign, if_exists},
+};
 
 use crate::ui::{names, sudo};
 
 /// The parent of the links' targets under sudo.
 const CLUSTERS: &str = "/var/lib/trireme-clusters";
+/// How many absent targets are searched for processes.
+const MAX_DELETED: usize = 8;
 
 /// The parents of the links' targets with root, and without.
 pub(crate) fn link_parents() -> anyhow::Result<[PathBuf; 2]> {
@@ -41,8 +47,8 @@ pub(super) fn link(link: &Path, is_rootless: bool) -> anyhow::Result<()> {
         // The user has deleted the data, to start over.
         Ok(target) if target.parent() == Some(&parent) && !target.exists() => create(&parent, &target),
         Err(error) if error.kind() == ErrorKind::NotFound && (is_rootless || sudo::is_owner(".".as_ref())) => {
-            let mut targets = targets(link, &parent)?.peekable();
-            while let Some(earlier) = targets.next_if(|target| target.exists()) {
+            // Without a cluster, a directory has only the files that `delete` has kept.
+            for earlier in existing_targets(link, &parent)?.into_values().filter(|it| foreign::is_state_dir(it)) {
                 eprintln!(
                     "note: an earlier cluster of this directory is still in {0}; to delete it and its volumes, run \
                      `{1}{2} delete --state-dir {0}`",
@@ -51,7 +57,7 @@ pub(super) fn link(link: &Path, is_rootless: bool) -> anyhow::Result<()> {
                     sudo::binary_name()?
                 );
             }
-            let target = targets.next().context("no name is free")?;
+            let target = targets(link, &parent)?.find(|target| !target.exists()).context("no name is free")?;
             symlink(&target, link)?;
             sudo::hand_over(link)?;
             create(&parent, &target).inspect_err(|_| drop(fs::remove_file(link)))
@@ -79,16 +85,32 @@ pub(super) fn still_running(link: &Path) -> anyhow::Result<Option<StateDir>> {
         return StateDir::deleted(&link.with_file_name(target)).map(Some);
     }
     let Ok(parent) = parent(!host::is_root()) else { return Ok(None) };
-    for target in targets(link, &parent)? {
+    for target in possible_targets(link, &parent)? {
         let state = StateDir::deleted(&target)?;
         if state.processes().any_started_here()? {
             return Ok(Some(state));
         }
-        if !target.exists() {
-            break;
-        }
     }
     Ok(None)
+}
+
+/// The directories that exist for `link`, in order.
+fn existing_targets(link: &Path, parent: &Path) -> anyhow::Result<BTreeMap<u32, PathBuf>> {
+    let prefix = format!("{}-", StateDir::deleted(link)?.id());
+    let mut found = BTreeMap::new();
+    for entry in if_exists(parent, fs::read_dir)?.into_iter().flatten() {
+        let entry = entry?;
+        if let Some(Ok(n)) = entry.file_name().to_string_lossy().strip_prefix(&prefix).map(str::parse) {
+            found.insert(n, entry.path());
+        }
+    }
+    Ok(found)
+}
+
+/// The directories that exist for `link`, and the nearest of those that may have been deleted under a running cluster.
+fn possible_targets(link: &Path, parent: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let deleted = targets(link, parent)?.filter(|target| !target.exists()).take(MAX_DELETED);
+    Ok(existing_targets(link, parent)?.into_values().chain(deleted).collect())
 }
 
 /// Gives the kubeconfig to the user who ran sudo, together with the directory, where kubectl locks that file.
@@ -104,4 +126,22 @@ pub(crate) fn hand_over(state: &StateDir) -> anyhow::Result<()> {
         if sudo::is_owner(root) { sudo::hand_over(&state.kubeconfig()) } else { Ok(()) }
     };
     hand_over().with_context(|| format!("failed to change the owner of {}", state.kubeconfig().display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_found_after_any_number_of_deleted_ones() {
+        let parent = tempfile::tempdir().unwrap();
+        let link = parent.path().join("project/.trireme");
+        let all = Vec::from_iter(targets(&link, parent.path()).unwrap().take(100));
+        for path in [&all[1], &all[99], &parent.path().join("other-3")] {
+            fs::create_dir(path).unwrap();
+        }
+
+        let found = possible_targets(&link, parent.path()).unwrap();
+        assert_eq!(found[..4], [1, 99, 0, 2].map(|index| all[index].clone()));
+    }
 }
