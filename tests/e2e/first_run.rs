@@ -142,10 +142,11 @@ fn another_tools_entries_in_the_kubeconfig_are_kept_and_not_used() -> anyhow::Re
     assert!(other.contains("other-token") && other.contains("127.0.0.1:1\n"), "{other}");
 
     kubectl(
-        "kubectl config unset users.admin; kubectl config set-credentials admin --token namesake
-        kubectl config set-context a --user admin",
+        "kubectl config set-credentials admin --token namesake; kubectl config set-context a --user admin
+        kubectl config set-context trireme --namespace edited; echo '# A note.' >>$KUBECONFIG",
     )?;
     host.run(UP)?.ok()?;
+    kubectl("grep 'A note' $KUBECONFIG; kubectl config view --minify | grep 'namespace: edited'")?;
     kubectl("kubectl get namespaces; kubectl config view --raw --minify --context a | grep namesake")?;
     kubectl("echo '{ unclosed' >>$KUBECONFIG")?;
     host.run(UP)?.ok()?;

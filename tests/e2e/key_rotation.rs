@@ -59,7 +59,7 @@ fn a_host_and_its_node_get_new_keys_and_reject_the_old_ones() -> anyhow::Result<
     fs::copy(worker.state_dir().join("nodes/1/kubelet/pki/kubelet-client-current.pem"), &old_certificate)?;
     // All of these trust only the old CA.
     let old_credentials = [
-        "--user=admin".to_owned(),
+        "--context=trireme".to_owned(),
         format!("--token={}", old_tokens[0]),
         format!("--token={}", old_tokens[1]),
         format!("--token=none --client-certificate={0} --client-key={0}", old_certificate.display()),

@@ -23,7 +23,8 @@ pub(crate) fn select_context(state: &StateDir, progress: &Progress) {
     let Some(name) = names::of(state.root()) else { return };
     let select = || {
         let source = file::read(&state.kubeconfig())?.context("the cluster has no kubeconfig")?;
-        merge::merge(&Entries::new(&source, &name, None, state.root())?, &kubectl_files()?, &state.kubeconfig())
+        let entries = Entries::new(&source, &name, None, state.root())?.keeping_edits();
+        merge::merge(&entries, &kubectl_files()?, &state.kubeconfig())
     };
     if let Err(error) = select() {
         progress.line(&format!("warning: failed to add the context {name}: {error:#}"));

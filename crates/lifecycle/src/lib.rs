@@ -14,13 +14,16 @@
 //! | [`rotation`] | replaces the cluster's keys |
 //! | [`backup`] | saves and restores a cluster, also on a schedule |
 //! | [`images`] | loads an image archive onto every machine |
+//! | [`kubeconfig`] | changes a cluster's entries in a kubeconfig, and keeps the user's |
 //! | [`supervision`], [`ready`], [`admin`] | hand plans to the agent, wait for processes, and call the API server |
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test removes its own files"))]
 
 pub mod admin;
 pub mod backup;
 mod cipher;
 pub mod converge;
 pub mod images;
+pub mod kubeconfig;
 pub mod membership;
 pub mod nodes;
 mod progress;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
+use trireme_lifecycle::kubeconfig;
 use trireme_machinery::tree::{self, items};
 
 use super::OWN_NAME;
@@ -22,6 +23,7 @@ pub(crate) struct Entries {
     pub(crate) name: String,
     bodies: [(&'static str, Value); 3],
     marker: Value,
+    keeps_edits: bool,
 }
 
 impl Entries {
@@ -32,7 +34,7 @@ impl Entries {
             items(list).find(|entry| entry["name"] == name).unwrap_or(&list[0])[kind].clone()
         };
         let mut cluster = own("cluster", OWN_NAME);
-        let user = own("user", "admin");
+        let user = own("user", kubeconfig::admin_user(source).unwrap_or_default());
         ensure!(cluster.is_object() && user.is_object(), "the cluster's kubeconfig is damaged; run `trireme up`");
         if let Some(server) = server {
             cluster["server"] = json!(server);
@@ -41,7 +43,13 @@ impl Entries {
             name: name.to_owned(),
             bodies: [("cluster", cluster), ("user", user), ("context", json!({"cluster": name, "user": name}))],
             marker: json!({"name": EXTENSION, "extension": {"stateDir": state_dir.to_string_lossy()}}),
+            keeps_edits: false,
         })
+    }
+
+    /// For an update that the user has not asked for: it keeps a server or a user that they have chosen.
+    pub(crate) fn keeping_edits(self) -> Self {
+        Self { keeps_edits: true, ..self }
     }
 
     /// A kubeconfig with nothing else.
@@ -87,9 +95,14 @@ impl Entries {
                 tree::push(list, json!({"name": self.name, *kind: {}}));
                 items(list).count() - 1
             });
-            let existing = list[index][kind].as_object_mut().with_context(|| format!("invalid {kind}"))?;
-            existing.extend(body.as_object().cloned().unwrap_or_default());
-            let extensions = existing.entry("extensions").or_insert(Value::Null);
+            let existing = &mut list[index][kind];
+            let fields = existing.as_object_mut().with_context(|| format!("invalid {kind}"))?;
+            if !self.keeps_edits {
+                fields.retain(|field, _| !matches!(field.as_str(), "server" | "user"));
+            }
+            kubeconfig::update_entry(existing, body);
+
+            let extensions = &mut existing["extensions"];
             if !items(extensions).any(|extension| *extension == self.marker) {
                 tree::push(extensions, self.marker.clone());
             }

@@ -12,6 +12,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempPath};
 use trireme_inspect::manifests;
+use trireme_lifecycle::kubeconfig;
 use trireme_machinery::codec::yaml;
 
 use crate::ui::sudo;
@@ -25,11 +26,16 @@ const MAX_SYMLINKS: usize = 40;
 /// # Errors
 /// It is no kubeconfig, or writing it back would lose data.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Option<Value>> {
+    Ok(read_with_text(path)?.map(|(_, document)| document))
+}
+
+fn read_with_text(path: &Path) -> anyhow::Result<Option<(String, Value)>> {
     let read = || match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         metadata => {
             ensure!(metadata?.is_file(), "not a regular file");
-            parse(&String::from_utf8(manifests::load(path)?).context("not UTF-8")?).map(Some)
+            let text = String::from_utf8(manifests::load(path)?).context("not UTF-8")?;
+            parse(&text).map(|document| Some((text, document)))
         }
     };
     read().with_context(|| path.display().to_string())
@@ -52,7 +58,7 @@ fn parse(text: &str) -> anyhow::Result<Value> {
     Ok(document)
 }
 
-/// Changes a file atomically, or creates it. An existing file keeps its owner and mode, and a symlink its target.
+/// Changes a file atomically, or creates it. An existing file keeps its owner, mode and comments, and a symlink its target.
 pub(crate) fn update(path: &Path, change: impl FnOnce(&mut Value) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let update = || {
         let path = std::path::absolute(path)?;
@@ -60,7 +66,7 @@ pub(crate) fn update(path: &Path, change: impl FnOnce(&mut Value) -> anyhow::Res
         let directory = target.parent().context("not a file")?;
         sudo::create_dir_all(directory)?;
         let _lock = lock(&path)?;
-        let mut document = read(&target)?.unwrap_or_else(|| json!({}));
+        let (text, mut document) = read_with_text(&target)?.unwrap_or_else(|| (String::new(), json!({})));
         change(&mut document)?;
         let mut file = NamedTempFile::new_in(directory)?;
         match File::options().write(true).open(&target) {
@@ -74,7 +80,7 @@ pub(crate) fn update(path: &Path, change: impl FnOnce(&mut Value) -> anyhow::Res
                 }
             }
         }
-        file.write_all(yaml::write(&document).as_bytes())?;
+        file.write_all(kubeconfig::rewrite(&text, &document).as_bytes())?;
         file.as_file().sync_all()?;
         file.persist(&target)?;
         anyhow::Ok(())

@@ -66,14 +66,23 @@ pub(crate) fn check_name(name: &str, state_dir: &Path, files: &[PathBuf]) -> any
     Ok(())
 }
 
+/// The names of the contexts that were merged for the cluster in `state_dir`.
+pub(crate) fn contexts(state_dir: &Path, files: &[PathBuf]) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for path in files {
+        let document = file::read(path)?.unwrap_or_default();
+        let own = items(&document["contexts"]).filter(|entry| entries::state_dir(&entry["context"]) == Some(state_dir));
+        names.extend(own.filter_map(|entry| entry["name"].as_str()).map(str::to_owned));
+    }
+    Ok(names)
+}
+
 /// Removes the entries that were merged for the cluster in `state_dir`. Returns the names of their contexts.
 pub(crate) fn remove(state_dir: &Path, files: &[PathBuf]) -> anyhow::Result<Vec<String>> {
     let is_own = |kind: &str, entry: &Value| entries::state_dir(&entry[kind]) == Some(state_dir);
     let documents = files.iter().map(|path| Ok((path, file::read(path)?.unwrap_or_default())));
     let documents = documents.collect::<anyhow::Result<Vec<_>>>()?;
-    let contexts = documents.iter().flat_map(|(_, document)| items(&document["contexts"]));
-    let contexts = contexts.filter(|entry| is_own("context", entry)).filter_map(|entry| entry["name"].as_str());
-    let contexts = Vec::from_iter(contexts.map(str::to_owned));
+    let contexts = contexts(state_dir, files)?;
     let remove = |document: &mut Value| {
         for kind in KINDS {
             if let Some(Value::Array(list)) = document.get_mut(format!("{kind}s")) {
@@ -166,6 +175,26 @@ mod tests {
         let left = file::read(file.path()).unwrap().unwrap();
         assert_eq!(left["contexts"], json!([{"name": "prod", "context": {"cluster": "p", "x-note": 1}}]));
         assert_eq!([&left["users"], &left["clusters"], &left["current-context"]], [&json!([]), &json!([]), &json!("")]);
+    }
+
+    #[test]
+    fn comments_survive_and_only_an_explicit_merge_resets_an_edited_server() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let files = [file.path().to_owned()];
+        fs::write(&file, "# My clusters.\nusers:\n- name: prod # Do not touch.\n").unwrap();
+        let entries = || Entries::new(&source("one"), "dev", Some("https://127.0.0.1:6443"), "/a".as_ref()).unwrap();
+        let text = || fs::read_to_string(&file).unwrap();
+        merge(&entries(), &files, "/absent".as_ref()).unwrap();
+
+        let edited = text().replace("127.0.0.1", "laptop");
+        fs::write(&file, &edited).unwrap();
+        merge(&entries().keeping_edits(), &files, "/absent".as_ref()).unwrap();
+        assert_eq!(text(), edited);
+        merge(&entries(), &files, "/absent".as_ref()).unwrap();
+        assert!(!text().contains("laptop"));
+
+        remove("/a".as_ref(), &files).unwrap();
+        assert!(text().starts_with("# My clusters.\nusers:\n- name: prod # Do not touch.\n"), "{}", text());
     }
 
     #[test]

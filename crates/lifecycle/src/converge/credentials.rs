@@ -8,14 +8,12 @@ use std::{
 
 use anyhow::Context as _;
 use nix::unistd::Uid;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use trireme_inspect::manifests;
-use trireme_machinery::{
-    codec::yaml,
-    tree::{self, items},
-};
 use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair, Pki};
+
+use crate::kubeconfig;
 
 const AUDIT_POLICY: &str = include_str!("audit-policy.yaml");
 
@@ -38,68 +36,63 @@ pub fn configure_audit(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow::
     Ok(())
 }
 
-/// The kubeconfig of the user `admin` (system:masters), which authenticates with a token.
+/// The kubeconfig of the user `admin` (system:masters), which authenticates with a token. Its entry has a name of its own,
+/// because kubectl merges the users of several files by name.
 pub fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
+    let ca = pki.ca(CaName::Cluster).certificate();
     Ok(Kubeconfig {
-        cluster: "trireme".to_owned(),
+        cluster: kubeconfig::OWN_NAME.to_owned(),
         server: server.to_owned(),
-        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
-        user: "admin".to_owned(),
+        authority: ca.to_owned(),
+        user: kubeconfig::new_user_name(ca),
         credentials: Credentials::Token(pki.admin_token()?),
     })
 }
 
-/// Replaces the administrator's kubeconfig. It keeps its owner, who may be the user who started the cluster with sudo, and
-/// the entries that other tools have added because `KUBECONFIG` names it.
+/// Updates the administrator's kubeconfig. It keeps its owner, who may be the user who started the cluster with sudo, that
+/// user's edits, and the entries that other tools have added because `KUBECONFIG` names it.
 pub(super) fn write_admin_kubeconfig(pki: &Pki, server: &str, path: &Path) -> anyhow::Result<()> {
     let previous = path.symlink_metadata().ok();
-    let document =
-        if previous.as_ref().is_some_and(fs::Metadata::is_file) { read_or_move_aside(path)? } else { Value::Null };
+    let existing = if previous.as_ref().is_some_and(fs::Metadata::is_file) { read_or_move_aside(path)? } else { None };
+
     let own = admin_kubeconfig(pki, server)?;
-    match with_other_entries(&manifests::yaml_document(&own.to_string())?, document) {
-        Some(merged) => replace(path, &yaml::write(&merged)).with_context(|| path.display().to_string())?,
+    match existing {
+        Some((text, mut document)) => {
+            kubeconfig::update(&mut document, &manifests::yaml_document(&own.to_string())?);
+            replace(path, &kubeconfig::rewrite(&text, &document)).with_context(|| path.display().to_string())?;
+        }
         None => own.write(path)?,
     }
+
     let Some(previous) = previous.filter(|_| Uid::effective().is_root()) else { return Ok(()) };
     lchown(path, Some(previous.uid()), Some(previous.gid())).with_context(|| path.display().to_string())
 }
 
-/// A file that cannot be parsed may still have another tool's credentials.
-fn read_or_move_aside(path: &Path) -> anyhow::Result<Value> {
-    let text = fs::read_to_string(path).ok();
-    if let Some(document) = text.and_then(|text| manifests::yaml_document(&text).ok()) {
-        return Ok(document);
-    }
-    fs::rename(path, path.with_extension("invalid")).with_context(|| path.display().to_string())?;
-    Ok(Value::Null)
-}
-
-/// Gives the context of another cluster its own copy of a user that has the administrator's name.
-fn separate_user(own: &Value, previous: &mut Value) {
-    let own_user = &own["users"][0];
-    let user = items(&previous["users"]).find(|user| user["name"] == own_user["name"] && *user != own_user);
-    let Some(mut user) = user.cloned() else { return };
-    let mut copies = Vec::new();
-    for entry in previous.get_mut("contexts").and_then(Value::as_array_mut).into_iter().flatten() {
-        if entry["context"]["user"] == own_user["name"] && entry["context"]["cluster"] != own["clusters"][0]["name"] {
-            user["name"] = format!("{}@{}", tree::text(own_user, &["name"]), tree::text(entry, &["name"])).into();
-            entry["context"]["user"] = user["name"].clone();
-            copies.push(user.clone());
+/// The file's text and its document. A file that cannot be parsed may still have another tool's credentials.
+fn read_or_move_aside(path: &Path) -> anyhow::Result<Option<(String, Value)>> {
+    if let Ok(text) = fs::read_to_string(path) {
+        match manifests::yaml_document(&text) {
+            Ok(Value::Null) => return Ok(Some((text, json!({})))),
+            Ok(document) if is_kubeconfig(&document) => return Ok(Some((text, document))),
+            _ => {}
         }
     }
-    copies.into_iter().for_each(|copy| tree::push(&mut previous["users"], copy));
+
+    // So may one that was moved aside earlier.
+    let mut target = path.with_extension("invalid");
+    for n in 2.. {
+        if target.symlink_metadata().is_err() {
+            break;
+        }
+        target = path.with_extension(format!("invalid-{n}"));
+    }
+    fs::rename(path, target).with_context(|| path.display().to_string())?;
+    Ok(None)
 }
 
-/// Appends the clusters, users and contexts of `previous` that have other names. Returns `None` if it has none.
-fn with_other_entries(own: &Value, mut previous: Value) -> Option<Value> {
-    separate_user(own, &mut previous);
-    let mut merged = own.clone();
-    for list in ["clusters", "users", "contexts"] {
-        for entry in items(&previous[list]).filter(|entry| entry["name"] != own[list][0]["name"]) {
-            tree::push(&mut merged[list], entry.clone());
-        }
-    }
-    (merged != *own).then_some(merged)
+fn is_kubeconfig(document: &Value) -> bool {
+    let lists = ["clusters", "users", "contexts"].map(|key| &document[key]);
+    document.is_object() && lists.iter().all(|list| list.is_null() || list.is_array())
 }
 
 /// Replaces a file atomically. Only its owner can read it.
