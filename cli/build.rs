@@ -1,4 +1,5 @@
 //! Finds the commit and the level of optimization that `trireme --version` reports, and whether the console was built.
+#![allow(clippy::disallowed_methods, reason = "a build script runs on no user's cluster")]
 
 #[path = "build/commit.rs"]
 mod commit;

@@ -18,6 +18,7 @@
 //! All files of a cluster are in its state directory (`trireme_machine::state`). The names of host-wide kernel objects (bridges,
 //! network namespaces, tables, cgroups) include the cluster's id.
 #![allow(clippy::print_stderr, reason = "a command-line tool prints; standard output goes through `terminal::line`")]
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test removes its own files"))]
 
 mod backup;
 mod cluster;

@@ -1,4 +1,5 @@
 //! Compiles the static `pause` and `echo` binaries, which are embedded as container images.
+#![allow(clippy::disallowed_methods, reason = "a build script runs on no user's cluster")]
 
 use std::{env, error::Error, path::PathBuf, process::Command};
 

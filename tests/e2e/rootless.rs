@@ -88,7 +88,7 @@ impl Host {
     }
 
     /// Runs a line in the project as the user.
-    fn run(&self, line: &str) -> anyhow::Result<Output> {
+    pub(crate) fn run(&self, line: &str) -> anyhow::Result<Output> {
         let mut command = as_user(self.directory.path(), "sh");
         command.args(["-ec", line]);
         kubectl::run(command, "")

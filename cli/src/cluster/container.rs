@@ -1,11 +1,11 @@
 //! `trireme container`: the entry point of the `cluster` image. It prepares the container, and becomes
 //! `trireme up --foreground`.
 
-use std::{fs, os::unix::process::CommandExt as _, process::Command};
+use std::{fs, os::unix::process::CommandExt as _};
 
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
-use trireme_machine::{host, multicall, state::RUN_DIR};
+use trireme_machine::{binaries, host, multicall, state::RUN_DIR};
 
 use crate::up::container;
 
@@ -30,7 +30,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     } else {
         eprintln!("The container is not privileged, so it runs only the control plane.");
     }
-    let mut up = Command::new(multicall::current_binary()?);
+    let mut up = binaries::plain_command(multicall::current_binary()?);
     up.args(["up", "--foreground"]).args(defaults(&options.arguments, is_privileged)).args(&options.arguments);
     Err(up.exec().into())
 }

@@ -1,7 +1,7 @@
 //! `trireme delete`: stops a cluster, and deletes its files and its entries in the user's kubeconfig.
 
 use std::{
-    fs,
+    env, fs,
     io::{self, IsTerminal as _},
     path::{Path, PathBuf},
     process::Stdio,
@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use trireme_machine::{
     binaries, multicall,
+    removal::{self, Kept, Reason, Record, Survey},
     state::{STATE_DIR, StateDir, foreign, lock},
     teardown,
 };
@@ -17,12 +18,18 @@ use trireme_machine::{
 use crate::{
     rootless,
     ui::{
-        kubeconfig::{kubectl_files, merge},
+        kubeconfig::{
+            kubectl_files, merge,
+            shared::{self, Remainder},
+        },
         names,
         state_dir::{self, StateDirArg},
         terminal,
     },
 };
+
+/// A longer list of paths ends with the number of the others.
+const MAX_LISTED: usize = 20;
 
 /// The command line.
 #[derive(clap::Args)]
@@ -33,6 +40,9 @@ pub(crate) struct Options {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
+    /// For `delete` itself: remove the files of a stopped cluster without root, as the owner of its subordinate IDs.
+    #[arg(long, hide = true, requires = "yes")]
+    in_user_namespace: bool,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -43,52 +53,136 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         None => format!("there is no cluster in {}", directory.display()),
     };
     let state = StateDir::existing(directory).with_context(absent)?;
-    // Trireme has created such a directory for this cluster alone.
-    let is_exclusive = names::of(state.root()).is_some()
-        || state_dir::link_parents()?.iter().any(|parent| state.root().parent() == Some(parent));
-    ensure!(is_exclusive || foreign::is_state_dir(state.root()), absent());
+    if options.in_user_namespace {
+        ensure!(state.is_rootless() && !rootless::is_running(&state)?, "this is no stopped cluster without root");
+        return removal::remove(&Record::cluster(&state)).map(drop);
+    }
+
+    // Trireme has created such a directory for this cluster, although its first start may have failed.
+    let is_linked = state_dir::link_parents()?.iter().any(|parent| state.root().parent() == Some(parent));
+    let is_managed = is_linked || names::of(state.root()).is_some();
+    let is_cluster = foreign::is_state_dir(state.root());
+    ensure!(is_cluster || is_managed, absent());
     rootless::check_user(&state)?;
     let has_joined = state.is_joined_node() || state.cluster().ok().flatten().is_some_and(|it| it.joined().is_some());
     ensure!(!has_joined, "this machine has joined another's cluster; take it out with `trireme leave`");
+
+    let mut survey = Survey::of(&Record::cluster(&state))?;
+    let was_deleted = !is_cluster && survey.is_empty() && !survey.kept.is_empty();
+    ensure!(!was_deleted, absent());
+    survey.kept.retain(|kept| !is_unmounted_by_down(&state, kept));
+    check_mounts(&survey, "nothing was deleted")?;
+
     let title = terminal::sanitize(&name.unwrap_or_else(|| format!("in {}", state.root().display())));
-    eprintln!("This deletes the cluster {title} for good, with {}.", losses(&state));
+    eprintln!("{}", prompt(&state, &title, &survey));
     if !options.yes {
         confirm()?;
     }
 
-    let mut down = binaries::command(multicall::current_binary()?);
-    let stopped =
-        down.args(["down", "--state-dir"]).arg(state.root()).stdout(Stdio::null()).stderr(Stdio::piped()).output()?;
-    ensure!(
-        stopped.status.success(),
-        "failed to stop the cluster: {}",
-        String::from_utf8_lossy(&stopped.stderr).trim()
-    );
+    stop(&state)?;
     let _lock = lock::acquire(state.root())?;
     ensure!(!rootless::is_running(&state)?, "the cluster was started again meanwhile");
-    remove_files(&state, is_exclusive)?;
-    if directory.is_symlink() && !state.root().exists() {
-        fs::remove_file(directory).with_context(|| directory.display().to_string())?;
-    }
+    let kept = remove_files(&state)?;
     if let Err(error) = kubectl_files().and_then(|files| merge::remove(state.root(), &files)) {
         eprintln!("warning: failed to remove its context: {}", terminal::sanitize(&format!("{error:#}")));
     }
-    let rest = if state.root().exists() { " The directory stays, because it has other files." } else { "" };
-    terminal::line(format_args!("Deleted the cluster {title}.{rest}"))
+    if kept.is_empty() {
+        remove_directory(&state, directory, is_linked)?;
+        return terminal::line(format_args!("Deleted the cluster {title}."));
+    }
+
+    terminal::line(format_args!("Deleted the cluster {title}. Its directory stays, with:{}", listed(&kept)))?;
+    if let Some(conflict) = foreign::conflict(state.root())? {
+        eprintln!("note: a new cluster needs the name {conflict:?}, so move that aside before you create one there");
+    }
+    Ok(())
 }
 
-fn losses(state: &StateDir) -> String {
-    let entries =
-        |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let nodes = entries(state.root().join("nodes"));
-    let volumes = nodes.flat_map(|node| entries(node.join("local-path"))).filter(|path| path.is_dir()).count();
-    let backups = entries(state.data_dir("backups")).count();
-    let count = |number: usize, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
-    let mut losses = "its objects, keys, history and images".to_owned();
-    losses.extend((volumes > 0).then(|| format!(", and the data of {}", count(volumes, "volume"))));
-    losses.extend((backups > 0).then(|| format!(", and {}", count(backups, "scheduled backup"))));
-    losses.extend(state.join_address_file().exists().then_some(". Other machines may have joined it"));
-    losses
+fn is_unmounted_by_down(state: &StateDir, kept: &Kept) -> bool {
+    let mut directories = (0..=u8::MAX).flat_map(|n| teardown::own_mounts(&state.node_dir(n)));
+    matches!(kept.reason, Reason::Mount | Reason::MountInOwnFiles)
+        && kept.path.parent().is_some_and(|parent| directories.any(|directory| parent.starts_with(directory)))
+}
+
+/// A mount is never emptied. The cluster's data on it would outlive the keys that decrypt it.
+fn check_mounts(survey: &Survey, outcome: &str) -> anyhow::Result<()> {
+    if let Some(mount) = survey.kept.iter().find(|kept| kept.reason == Reason::MountInOwnFiles) {
+        bail!("{outcome}: a disk is mounted at {}, among the cluster's own files; unmount it", mount.path.display());
+    }
+    Ok(())
+}
+
+/// Says what will be lost, and what will not.
+fn prompt(state: &StateDir, title: &str, survey: &Survey) -> String {
+    let mut lines =
+        vec![format!("This deletes the cluster {title} for good, with its objects, keys, history and images.")];
+    if !survey.volumes.is_empty() {
+        let paths = Vec::from_iter(survey.volumes.iter().map(|path| path.display()));
+        lines.push(format!("It deletes the data of {}:{}", count(paths.len(), "volume"), listed(&paths)));
+    }
+    if !survey.backups.is_empty() {
+        let paths = Vec::from_iter(survey.backups.iter().map(|path| path.display()));
+        lines.push(format!("It deletes {}:{}", count(paths.len(), "scheduled backup"), listed(&paths)));
+    }
+
+    // A kubeconfig that cannot be read is reported when its entries cannot be removed.
+    for context in kubectl_files().and_then(|files| merge::contexts(state.root(), &files)).unwrap_or_default() {
+        lines.push(format!("It removes the context {} from your kubeconfig.", terminal::sanitize(&context)));
+    }
+    if state.join_address_file().exists() {
+        lines.push("Other machines may have joined it.".to_owned());
+    }
+
+    let kept = what_stays(state, survey);
+    if !kept.is_empty() {
+        lines.push(format!("It keeps:{}", listed(&kept)));
+    }
+    lines.join("\n")
+}
+
+fn what_stays(state: &StateDir, survey: &Survey) -> Vec<String> {
+    let mut stays = Vec::new();
+    if state.root().join("postgres/url").exists() {
+        stays.push("the history and the load balancers' addresses in its PostgreSQL database".to_owned());
+    }
+    if let Some(directory) = state.spec().ok().flatten().as_ref().and_then(|spec| spec.setting("store", "data-dir")) {
+        stays.push(format!("the store's data in {directory}, but not the key that decrypts its Secrets"));
+    }
+
+    for kept in survey.kept.iter().filter(|kept| !kept.path.ends_with(".gitignore")) {
+        if !is_editable_kubeconfig(state, kept) {
+            stays.push(kept.to_string());
+            continue;
+        }
+        match shared::remainder(state) {
+            Remainder::Nothing => {}
+            Remainder::Entries(entries) if !entries.is_empty() => {
+                stays.push(format!("{kept}, with the {}", entries.join(", the ")));
+            }
+            Remainder::Entries(_) | Remainder::Unknown => stays.push(kept.to_string()),
+        }
+    }
+    stays
+}
+
+fn is_editable_kubeconfig(state: &StateDir, kept: &Kept) -> bool {
+    kept.path == state.kubeconfig() && kept.reason == Reason::Foreign
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// An indented line for each item.
+fn listed(items: &[impl ToString]) -> String {
+    let mut text = String::new();
+    for item in items.iter().take(MAX_LISTED) {
+        text += &format!("\n  {}", terminal::sanitize(&item.to_string()));
+    }
+    if items.len() > MAX_LISTED {
+        text += &format!("\n  and {} more", items.len() - MAX_LISTED);
+    }
+    text
 }
 
 fn confirm() -> anyhow::Result<()> {
@@ -100,32 +194,48 @@ fn confirm() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Links are not followed, and a directory that also has other uses keeps its other files.
-fn remove_files(state: &StateDir, is_exclusive: bool) -> anyhow::Result<()> {
-    let root = state.root();
-    let own = Vec::from_iter(foreign::own_entries().map(|name| root.join(name)));
-    for path in &own {
-        if teardown::has_mounts(path)? {
-            bail!(
-                "the cluster has stopped, but nothing was deleted: a disk is mounted in {}; unmount it",
-                path.display()
-            );
-        }
-    }
-    let mut remove = if state.is_rootless() { rootless::as_owner_of_all_ids("rm") } else { binaries::command("rm") };
-    remove.args(["--recursive", "--force", "--one-file-system", "--"]).args(own).args(is_exclusive.then_some(root));
-    let output = remove.output().with_context(|| format!("cannot run {}", remove.get_program().display()))?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "failed to delete some files: {}", errors.lines().next().unwrap_or_default());
-    remove_if_unused(root);
+fn stop(state: &StateDir) -> anyhow::Result<()> {
+    let mut down = binaries::command(multicall::current_binary()?);
+    let output = down.args(["down", "--state-dir"]).arg(state.root()).stdout(Stdio::null()).output()?;
+    ensure!(output.status.success(), "failed to stop the cluster: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
 
-/// Trireme's `.gitignore` ignores itself, unlike one to which it has only added.
-fn remove_if_unused(root: &Path) {
-    let gitignore = root.join(".gitignore");
-    if fs::read_to_string(&gitignore).is_ok_and(|text| text.ends_with("\n/.gitignore\n")) {
-        let _kept = fs::remove_file(gitignore);
+/// Returns what is left in the directory.
+fn remove_files(state: &StateDir) -> anyhow::Result<Vec<Kept>> {
+    let survey = Survey::of(&Record::cluster(state))?;
+    check_mounts(&survey, "the cluster has stopped, but nothing was deleted")?;
+
+    // First, because the cluster's token identifies its user.
+    if survey.kept.iter().any(|kept| is_editable_kubeconfig(state, kept)) {
+        shared::remove_own_entries(state)?;
     }
-    let _has_other_files = fs::remove_dir(root);
+    if !state.is_rootless() {
+        return removal::remove(&Record::cluster(state));
+    }
+
+    let mut remove = rootless::as_owner_of_all_ids(multicall::current_binary()?);
+    remove.args(["delete", "--yes", "--in-user-namespace", "--state-dir"]).arg(state.root());
+    let output = remove.output().with_context(|| format!("cannot run {}", remove.get_program().display()))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "failed to delete some files: {}", errors.lines().next().unwrap_or_default());
+    Ok(Survey::of(&Record::cluster(state))?.kept)
+}
+
+/// Removes the empty state directory, which the user has named as `argument`. `is_linked` is whether Trireme has created
+/// it as the target of a link.
+fn remove_directory(state: &StateDir, argument: &Path, is_linked: bool) -> anyhow::Result<()> {
+    // With a slash at its end, a path is its link's target.
+    let argument = PathBuf::from_iter(argument.components());
+    let is_link = argument.is_symlink();
+    let is_users_link = is_link && !is_linked && names::of(state.root()).is_none();
+    if is_users_link || env::current_dir().is_ok_and(|current| current == state.root()) {
+        return Ok(());
+    }
+
+    // It may be a mount point, or be in a directory that this user cannot change.
+    if fs::remove_dir(state.root()).is_ok() && is_link {
+        fs::remove_file(&argument).with_context(|| argument.display().to_string())?;
+    }
+    Ok(())
 }

@@ -72,7 +72,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 
 fn describe(directory: &Path, current: bool) -> Option<Cluster> {
     let name = names::of(directory);
-    let state = StateDir::existing(directory).filter(|_| name.is_some() || foreign::is_state_dir(directory))?;
+    let state = StateDir::existing(directory)?;
+
+    // A name's directory may have only the files that `delete` has kept. One that cannot be read is most likely root's.
+    let is_unfinished_or_roots = name.is_some() && (state.is_rootless() || fs::read_dir(directory).is_err());
+    if !is_unfinished_or_roots && !foreign::is_state_dir(directory) {
+        return None;
+    }
+
     let is_running = state_dir::check_access(directory).and_then(|()| rootless::is_running(&state));
     let simulated = state.spec().ok().flatten().map_or(0, |spec| spec.simulated_nodes);
     Some(Cluster {

@@ -4,7 +4,7 @@ use std::{
     io::IsTerminal as _,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use tokio::net::TcpListener;
 use trireme_console::{Console, login};
 use trireme_inspect::access::{Api, ConnectionFlags};
-use trireme_machine::state::StateDir;
+use trireme_machine::{binaries, state::StateDir};
 
 use crate::ui::terminal;
 
@@ -89,7 +89,8 @@ fn show(options: &Options, link: &str) -> anyhow::Result<()> {
         let target = link.replace('&', "&amp;").replace('"', "&quot;");
         std::fs::write(&page, format!(r#"<meta http-equiv="refresh" content="0; url={target}">"#))?;
         let (_, path) = page.keep()?;
-        let _no_browser = Command::new("xdg-open").arg(path).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let _no_browser =
+            binaries::plain_command("xdg-open").arg(path).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         eprintln!("If the console does not open, paste the link into your browser.");
     }
     Ok(())
@@ -97,7 +98,7 @@ fn show(options: &Options, link: &str) -> anyhow::Result<()> {
 
 /// The desktop entry with which `xdg-open` opens an HTML file.
 fn html_viewer() -> Option<String> {
-    let output = Command::new("xdg-mime").args(["query", "default", "text/html"]).output().ok()?;
+    let output = binaries::plain_command("xdg-mime").args(["query", "default", "text/html"]).output().ok()?;
     String::from_utf8(output.stdout).ok()
 }
 

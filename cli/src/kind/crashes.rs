@@ -3,8 +3,9 @@
 use std::{
     fmt, fs,
     path::{Path, PathBuf},
-    process::Command,
 };
+
+use trireme_machine::binaries;
 
 pub(super) const POD_LOGS: &str = "/var/log/pods";
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
@@ -54,7 +55,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn output(binary: &str, arguments: &[&str]) -> Option<String> {
-    Some(String::from_utf8_lossy(&Command::new(binary).args(arguments).output().ok()?.stdout).into_owned())
+    Some(String::from_utf8_lossy(&binaries::plain_command(binary).args(arguments).output().ok()?.stdout).into_owned())
 }
 
 #[cfg(test)]

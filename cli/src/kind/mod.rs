@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 use trireme_inspect::manifests;
-use trireme_machine::multicall;
+use trireme_machine::{binaries, multicall};
 use trireme_machinery::codec::yaml;
 
 use crate::ui::terminal;
@@ -34,7 +34,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run() -> anyhow::Result<ExitCode> {
-    let mut kubeadm = Command::new(KUBEADM);
+    let mut kubeadm = binaries::plain_command(KUBEADM);
     kubeadm.args(env::args_os().skip(1));
     let arguments = Vec::from_iter(kubeadm.get_args().map(|argument| argument.to_string_lossy()));
     let is_init = match Vec::from_iter(arguments.iter().map(AsRef::as_ref))[..] {

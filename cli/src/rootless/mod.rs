@@ -34,6 +34,7 @@ use trireme_machine::{
     host::{self, rootless::is_inside},
     multicall,
     process::{POLL_INTERVAL, Processes, environment},
+    removal::{self, Record, Scratch},
     state::{self, StateDir},
 };
 
@@ -82,7 +83,7 @@ impl Namespaces {
     /// Creates them, in a cgroup of their own unless there is a `limits_warning`.
     pub(crate) fn create(&self, limits_warning: Option<&str>) -> anyhow::Result<()> {
         // RootlessKit has sockets there, so the path must be short.
-        let scratch = tempfile::Builder::new().prefix(&self.scratch_prefix()).tempdir()?;
+        let scratch = Scratch::new_in(&env::temp_dir(), &self.scratch_prefix())?;
         symlink(scratch.path(), self.scratch_link())?;
         self.launcher.start(&launcher(&self.state, scratch.path(), limits_warning)?)?;
 
@@ -98,7 +99,7 @@ impl Namespaces {
         };
 
         // RootlessKit uses the directory for as long as it runs.
-        let _kept = scratch.keep();
+        scratch.keep();
         state::write_atomically(&pid_file(&self.state), pid.to_string().as_bytes())
     }
 
@@ -133,11 +134,10 @@ impl Namespaces {
         state::if_exists(&pid_file(&self.state), fs::remove_file)?;
         self.launcher.stop(&[LAUNCHER.to_owned()])?;
         self.launcher.stop_orphans()?;
-        // RootlessKit leaves its directory if it is killed. In a copy of a cluster, the link is the original's.
-        let is_own =
-            |it: &PathBuf| it.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&self.scratch_prefix()));
-        if let Some(scratch) = fs::read_link(self.scratch_link()).ok().filter(is_own) {
-            let _absent = fs::remove_dir_all(scratch);
+        // RootlessKit leaves its directory if it is killed.
+        let scratch = fs::read_link(self.scratch_link()).ok();
+        if let Some(record) = scratch.and_then(|scratch| Record::rootlesskit(&self.state, &scratch)) {
+            let _removed_by_rootlesskit = removal::remove_or_warn(&record);
         }
         state::if_exists(&self.scratch_link(), fs::remove_file).map(drop)
     }

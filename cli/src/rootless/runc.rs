@@ -1,11 +1,14 @@
 //! Stands in for runc in the namespaces, and adapts each container's configuration to them.
 
-use std::{env, ffi::OsString, fs, os::unix::process::CommandExt as _, path::Path, process::Command};
+use std::{env, ffi::OsString, fs, os::unix::process::CommandExt as _, path::Path};
 
 use anyhow::Context as _;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use serde_json::Value;
-use trireme_machine::host::rootless::{self, DIRECTORY};
+use trireme_machine::{
+    binaries,
+    host::rootless::{self, DIRECTORY},
+};
 use trireme_machinery::tree;
 
 /// A user namespace may not clear these flags of a mount, as runc 1.1 tries to when it makes a bind mount read-only.
@@ -35,7 +38,7 @@ pub(crate) fn exec() -> anyhow::Result<()> {
     let path = env::var_os("PATH").unwrap_or_default();
     let mut candidates = env::split_paths(&path).filter(|it| it != Path::new(DIRECTORY)).map(|it| it.join("runc"));
     let runc = candidates.find(|it| it.is_file()).context("runc is not installed")?;
-    Err(Command::new(runc).args(arguments).exec().into())
+    Err(binaries::plain_command(runc).args(arguments).exec().into())
 }
 
 fn keep_locked_flags(mount: &mut Value) {

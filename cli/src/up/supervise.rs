@@ -1,6 +1,6 @@
 //! Runs the agent in this process.
 
-use std::{os::unix::process::CommandExt as _, path::Path, process::Command, sync::mpsc};
+use std::{os::unix::process::CommandExt as _, path::Path, sync::mpsc};
 
 use anyhow::Context as _;
 use nix::sys::{
@@ -9,6 +9,7 @@ use nix::sys::{
 };
 use trireme_agent::{Exit, NAME};
 use trireme_machine::{
+    binaries,
     host::systemd,
     process::{Processes, pid},
     state::{StateDir, lock},
@@ -49,7 +50,7 @@ pub(crate) fn serve(
         (Exit::Terminated, prepared) => prepared.and(teardown::stop(state).map(drop)),
         (Exit::Restart, _) => {
             let binary = state.processes().plan().context("the plan was removed")?.agent.binary;
-            let error = Command::new(&binary).arg("--state-dir").arg(state.root()).exec();
+            let error = binaries::plain_command(&binary).arg("--state-dir").arg(state.root()).exec();
             // An ordinary failure would make systemd stop the Pods. After a crash it only restarts the agent.
             eprintln!("trireme: failed to run {}: {error}", binary.display());
             std::process::abort()

@@ -31,9 +31,16 @@ const PACKAGES: &[(&str, &str)] = &[
 
 /// Creates a command. The binary, and any that it runs, is looked up in PATH and in Debian's directories.
 pub fn command(binary: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(binary);
+    let mut command = plain_command(binary);
     command.env("PATH", search_path());
     command
+}
+
+/// Creates a command that inherits PATH as it is.
+#[allow(clippy::disallowed_methods, reason = "clippy cannot see arguments, so every command is checked here")]
+pub fn plain_command(binary: impl AsRef<OsStr>) -> Command {
+    debug_assert!(!Path::new(&binary).ends_with("rm"), "`rm` crosses bind mounts; use the module `removal`");
+    Command::new(binary)
 }
 
 /// Finds a binary.

@@ -12,7 +12,9 @@
 //! | [`inventory`] | the files that list the nodes for the cloud-controller |
 //! | [`notices`] | warnings for the user of a command |
 //! | [`upkeep`] | restores the rules and images that a running machine has lost |
+//! | [`removal`] | removes the directory trees that Trireme has created, and nothing else |
 //! | [`teardown`] | stops everything, and reverts the changes to the host |
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test removes its own files"))]
 
 pub mod api;
 pub mod binaries;
@@ -24,6 +26,7 @@ pub mod multicall;
 pub mod notices;
 pub mod planning;
 pub mod process;
+pub mod removal;
 pub mod shell;
 pub mod state;
 pub mod teardown;

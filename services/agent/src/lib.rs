@@ -19,6 +19,7 @@
 //! - No process depends on the agent: each has its own process group and writes its own log. The next agent adopts it.
 //! - The agent stops a process only to replace it, or because a newer generation of the cluster exists.
 //! - An agent without a plan exits and leaves the processes alone, so a state directory can be moved or deleted.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test removes its own files"))]
 
 mod backups;
 mod certificates;

@@ -6,12 +6,14 @@ const NEED_MORE_TOOLS: [&str; 6] =
     ["addons::registry", "application", "clients::go", "console", "devices", "node_paths"];
 
 /// Modules and tests that take too much CPU time for what they add to the tests of CI.
-const EXPENSIVE: [&str; 22] = [
+const EXPENSIVE: [&str; 24] = [
     "careless::no_sequence_breaks_the_model",
     "config",
     "csi",
     "dual_stack",
     "faults::killing_services_loses_and_duplicates_no_writes",
+    "foreign_files::nor_does_any_under_sudo",
+    "foreign_files::nor_does_any_without_root",
     "high_availability",
     "host::both_nodes_work_with_docker_and_a_loopback_resolver",
     "key_rotation",

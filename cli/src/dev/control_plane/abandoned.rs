@@ -3,28 +3,24 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::MetadataExt as _,
     path::Path,
 };
 
-const LOCK_FILE: &str = "test-server.lock";
+use trireme_machine::removal::{self, Record, TEST_SERVER_LOCK};
 
 /// Marks a directory as in use until the file is closed.
 pub(super) fn lock(dir: &Path) -> io::Result<File> {
     // It has its name only once it is locked.
     let file = tempfile::NamedTempFile::new_in(dir)?;
     file.as_file().lock()?;
-    Ok(file.persist(dir.join(LOCK_FILE))?)
+    Ok(file.persist(dir.join(TEST_SERVER_LOCK))?)
 }
 
 /// Removes this user's directories beside `own` whose lock nobody holds.
 pub(super) fn remove_beside(own: &Path) {
     let entries = own.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"trireme-")) {
-        let is_own = entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == nix::unistd::geteuid().as_raw());
-        if is_own && File::open(entry.path().join(LOCK_FILE)).is_ok_and(|file| file.try_lock().is_ok()) {
-            let _removed_by_another = fs::remove_dir_all(entry.path());
-        }
+    for record in entries.filter_map(|entry| Record::abandoned_test_server(&entry.path())) {
+        let _removed_by_another = removal::remove_or_warn(&record);
     }
 }
 

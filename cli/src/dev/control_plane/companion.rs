@@ -10,7 +10,7 @@ use std::{
 use anyhow::ensure;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use nix::sys::{prctl, signal::Signal};
-use trireme_machine::multicall;
+use trireme_machine::{binaries, multicall};
 
 /// The command of the simulated kubelet.
 pub(super) const KUBELET: &str = "nodes";
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 
 /// The command that runs a companion of this process. It must be spawned by the main thread.
 pub(in crate::dev) fn command(kubeconfig: Option<&Path>, words: &[String]) -> anyhow::Result<Command> {
-    let mut command = Command::new(multicall::current_binary()?);
+    let mut command = binaries::plain_command(multicall::current_binary()?);
     command.args(["envtest-companion", &std::process::id().to_string()]);
     command.arg(kubeconfig.unwrap_or(NO_KUBECONFIG.as_ref())).args(words).stdin(Stdio::null());
     Ok(command)
@@ -46,7 +46,7 @@ pub(crate) fn start(Options { parent, kubeconfig, command }: &Options) -> anyhow
         words.push(format!("--kubeconfig={}", kubeconfig.display()));
     }
     let service = if words[0] == KUBELET { "trireme-simulator" } else { &words[0] };
-    Err(Command::new(multicall::current_binary()?).arg0(service).args(&words[1..]).exec().into())
+    Err(binaries::plain_command(multicall::current_binary()?).arg0(service).args(&words[1..]).exec().into())
 }
 
 async fn wait_until_ready(kubeconfig: &Path) -> anyhow::Result<()> {

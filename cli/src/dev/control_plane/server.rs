@@ -5,7 +5,7 @@ use std::{
     fs::{self, File},
     io::Write as _,
     net::Ipv4Addr,
-    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
     path::{Path, PathBuf},
     process::{Child, ExitCode},
@@ -19,12 +19,12 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, sleep},
 };
 use trireme_inspect::access::{Api, ConnectionFlags};
+use trireme_machine::removal::Scratch;
 use trireme_pki::{CaName, Identity, Pki};
 
 use super::{Components, Endpoint, Port, abandoned, companion};
@@ -45,15 +45,13 @@ pub(in crate::dev) struct Session {
 /// Its processes stop and its files go when it is dropped.
 pub(crate) struct Server {
     processes: Vec<(String, Child)>,
-    dir: TempDir,
+    dir: Scratch,
     _lock: File,
 }
 
 impl Server {
     pub(in crate::dev) fn new() -> anyhow::Result<Self> {
-        let mut builder = tempfile::Builder::new();
-        let dir = builder.prefix("trireme-").permissions(fs::Permissions::from_mode(0o700)).tempdir();
-        let dir = dir.context("cannot create a temporary directory")?;
+        let dir = Scratch::new_in(&std::env::temp_dir(), "trireme-").context("cannot create a temporary directory")?;
         let _lock = abandoned::lock(dir.path())?;
         abandoned::remove_beside(dir.path());
         Ok(Self { processes: Vec::new(), dir, _lock })
@@ -192,6 +190,7 @@ impl Server {
         let kubeconfig = self.path("kubeconfig");
         let mut finished = std::pin::pin!(async move {
             if let Some((program, arguments)) = session.command.split_first() {
+                #[allow(clippy::disallowed_methods, reason = "the command is the user's")]
                 let mut command = tokio::process::Command::new(program);
                 return signals.run(command.args(arguments).env("KUBECONFIG", kubeconfig)).await;
             }

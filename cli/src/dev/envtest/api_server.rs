@@ -9,12 +9,12 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
-    process::{Command, ExitCode},
+    process::ExitCode,
 };
 
 use anyhow::Context as _;
 use serde_json::json;
-use trireme_machine::multicall;
+use trireme_machine::{binaries, multicall};
 
 use super::{COMPONENTS_FILE, UNUSED_FILE};
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) fn main() -> ExitCode {
 fn start(file: &Path, arguments: &[OsString]) -> anyhow::Result<()> {
     let components: Components =
         serde_json::from_slice(&fs::read(file)?).with_context(|| file.display().to_string())?;
-    let mut server = Command::new(multicall::current_binary()?);
+    let mut server = binaries::plain_command(multicall::current_binary()?);
     server.arg0("trireme-apiserver").arg("--resources-port=0").args(components.server_flags());
     // No Pod runs, so an offline machine needs no address for the `kubernetes` Service.
     let address = |name| flag(arguments, name).and_then(|address| address.parse().ok());

@@ -1,13 +1,8 @@
 //! The process that envtest starts as `etcd`. It translates the flags of Go's syntax, and becomes the store.
 
-use std::{
-    env,
-    ffi::OsString,
-    os::unix::process::CommandExt as _,
-    process::{Command, ExitCode},
-};
+use std::{env, ffi::OsString, os::unix::process::CommandExt as _, process::ExitCode};
 
-use trireme_machine::multicall;
+use trireme_machine::{binaries, multicall};
 
 use crate::ui::terminal;
 
@@ -17,7 +12,9 @@ pub(crate) fn main() -> ExitCode {
     if translated == arguments {
         return trireme_store::main();
     }
-    let exec = || Err(Command::new(multicall::current_binary()?).arg0("trireme-store").args(translated).exec().into());
+    let exec = || {
+        Err(binaries::plain_command(multicall::current_binary()?).arg0("trireme-store").args(translated).exec().into())
+    };
     terminal::exit_code(exec())
 }
 

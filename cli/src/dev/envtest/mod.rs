@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
-use trireme_machine::{binaries, multicall};
+use trireme_machine::{binaries, multicall, removal::Scratch};
 
 use super::control_plane::{Components, server::Signals};
 use crate::ui::terminal;
@@ -47,8 +47,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     links.extend(binaries::find("kubectl").map(|kubectl| ("kubectl", kubectl)));
     if let Some((program, arguments)) = options.command.split_first() {
         // With new paths in the variables, `go test` cannot use a cached result.
-        let dir = tempfile::tempdir().context("cannot create a temporary directory")?;
+        let dir = Scratch::new_in(&env::temp_dir(), ".tmp").context("cannot create a temporary directory")?;
         install(dir.path(), &links, &components)?;
+        #[allow(clippy::disallowed_methods, reason = "the command is the user's")]
         let mut command = tokio::process::Command::new(program);
         return trireme_machine::runtime()?.block_on(run_tests(command.args(arguments), dir.path()));
     }
@@ -85,7 +86,7 @@ fn default_dir(key: &str) -> anyhow::Result<PathBuf> {
 /// Each entry is renamed into place, since tests may be using the directory.
 fn install(dir: &Path, links: &[(&str, PathBuf)], components: &str) -> anyhow::Result<()> {
     fs::create_dir_all(dir)?;
-    let staging = tempfile::tempdir_in(dir)?;
+    let staging = Scratch::new_in(dir, ".tmp")?;
     fs::write(staging.path().join(COMPONENTS_FILE), components)?;
     let mut names = vec![COMPONENTS_FILE];
     for (name, target) in links.iter().filter(|(name, target)| *target != dir.join(name)) {

@@ -1,10 +1,12 @@
 //! The user's kubeconfig. `entries` decides what changes in a document, and `file` reads and replaces the user's files.
-//! `merge` combines the two, and `current` finds the cluster that those files select.
+//! `merge` combines the two, and `current` finds the cluster that those files select. `shared` separates a
+//! cluster's entries from those that other tools have added to its own kubeconfig.
 
 mod current;
 pub(crate) mod entries;
 pub(crate) mod file;
 pub(crate) mod merge;
+pub(crate) mod shared;
 
 use std::{env, path::PathBuf};
 

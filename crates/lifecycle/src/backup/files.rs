@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use trireme_database::{Database, Location};
-use trireme_machine::{binaries, state::StateDir};
+use trireme_machine::{binaries, removal::Scratch, state::StateDir};
 
 const HISTORY: &str = "data/recorder/recorder.db";
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -48,8 +48,7 @@ impl Included {
     /// Writes a tar archive as chunks, each with its length. An empty one ends them. The history is first copied
     /// to a temporary directory in `scratch`.
     pub(super) fn write(self, state: &StateDir, scratch: &Path, output: &mut dyn Write) -> anyhow::Result<()> {
-        let staging =
-            tempfile::tempdir_in(std::path::absolute(scratch)?).context("failed to create a temporary directory")?;
+        let staging = Scratch::new_in(scratch, ".tmp").context("failed to create a temporary directory")?;
         let mut tar = tar(&["--create", "--sparse", "--files-from=/dev/null"], state.root());
         if self.volumes {
             tar.args(super::volumes::tar_arguments(state)?);

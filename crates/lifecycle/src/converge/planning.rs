@@ -6,6 +6,7 @@ use trireme_cluster::{Component, ControlPlane, Node, Plan, Role, Spec, service_n
 use trireme_machine::{
     host::resolver,
     images, inventory, planning,
+    removal::Scratch,
     state::{LocalCluster, StateDir, keys},
 };
 use trireme_pki::{CaName, Pki};
@@ -101,7 +102,7 @@ impl Planned {
 pub(crate) fn validate(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
     images::archives(spec.images.as_deref())?;
     super::addresses::check(spec, state.spec()?.as_ref())?;
-    let directory = tempfile::tempdir_in(state.root())?;
+    let directory = Scratch::new_in(state.root(), ".tmp")?;
     let address = [10, 200, 0, 1].into();
     let mut host = ControlPlane::new(address, "token".to_owned(), vec!["https://127.0.0.1:2380".to_owned()]);
     for service in DATABASE_USERS {

@@ -12,6 +12,7 @@ use nix::{
 };
 use trireme_cluster::{Plan, Process};
 use trireme_machine::{
+    removal::{self, Record},
     shell,
     state::StateDir,
     teardown::{self, cri},
@@ -82,10 +83,7 @@ pub(super) fn reset_node(state: &StateDir, plan: &Plan, n: u8) -> anyhow::Result
     fs::remove_file(&placeholder)?;
     result?;
     for id in former_ids {
-        let addresses = state.node_dir(n).join(format!("ipam/trireme-{id}"));
-        if addresses.exists() {
-            fs::remove_dir_all(addresses)?;
-        }
+        removal::remove_or_warn(&Record::pod_addresses(state, n, &id))?;
         fs::remove_file(cni.join(format!("10-trireme-{id}.conflist")))?;
     }
     Ok(())

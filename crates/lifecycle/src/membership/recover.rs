@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use trireme_cluster::Member;
 use trireme_machine::{
     host,
+    removal::{self, Record},
     state::{self, LocalCluster, StateDir, generation::Successor, lock},
 };
 
@@ -152,7 +153,7 @@ fn replace_store(
     }
     let seed = || {
         let (snapshot, _) = source::export(data)?;
-        let _absent = fs::remove_dir_all(&new);
+        removal::remove_or_warn(&Record::recovered_store(data))?;
         write_seed(&mut File::open(&snapshot)?, source::revision_bump(now, now), &new)
     };
     seed().context("nothing was changed, and `trireme up` starts the old store again")?;

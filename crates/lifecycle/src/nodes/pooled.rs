@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use trireme_cluster::{Component, Scope};
 use trireme_machine::{
     host, images,
+    removal::{self, Record},
     state::{
         LocalCluster, PooledNode, StateDir, if_exists,
         lock::{self, Lock},
@@ -110,8 +111,8 @@ pub fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
     let Some(n) = cluster.pooled_number(name) else { return Ok(()) };
     super::stop(state, &cluster, n)?;
     host::remove_node(&cluster, n)?;
-    remove_files(&state.node_dir(n), name)?;
-    if_exists(&state.socket(n).with_extension(""), fs::remove_dir_all)?;
+    remove_files(state, n, name)?;
+    removal::remove_or_warn(&Record::runtime_state(state, n))?;
     cluster.nodes.remove(&n);
     cluster.pooled.remove(&n);
     state.write_cluster(&cluster)?;
@@ -128,7 +129,8 @@ pub fn delete(state: &StateDir, name: &str) -> anyhow::Result<()> {
 }
 
 /// Deletes a stopped node's directory. What may hold the user's data is moved beside it instead.
-fn remove_files(directory: &Path, name: &str) -> anyhow::Result<()> {
+fn remove_files(state: &StateDir, n: u8, name: &str) -> anyhow::Result<()> {
+    let directory = &state.node_dir(n);
     let retain = |source: &Path, content: &str| {
         let target = directory.with_file_name(format!("{name}-{content}"));
         fs::rename(source, &target).with_context(|| format!("failed to move {}", source.display()))?;
@@ -147,7 +149,12 @@ fn remove_files(directory: &Path, name: &str) -> anyhow::Result<()> {
     if fs::read_dir(&volumes).is_ok_and(|mut entries| entries.next().is_some()) {
         retain(&volumes, "volumes")?;
     }
-    if_exists(directory, fs::remove_dir_all).map(drop)
+
+    // The next node with this number must not inherit them.
+    if !removal::remove(&Record::node(state, n))?.is_empty() {
+        retain(directory, "files")?;
+    }
+    Ok(())
 }
 
 /// The names of a node's own files in the directory of keys, without their extensions.

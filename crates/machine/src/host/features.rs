@@ -7,6 +7,8 @@ use std::{
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
+use crate::removal::{self, Record};
+
 /// Where Debian, Fedora and the upstream release install the CNI plugins.
 pub(crate) const CNI_DIRECTORIES: [&str; 3] = ["/usr/lib/cni", "/usr/libexec/cni", "/opt/cni/bin"];
 /// The plugins that the Pod network uses.
@@ -26,7 +28,7 @@ pub(crate) fn can_lower_oom_score() -> bool {
 }
 
 /// Whether overlayfs can keep its layers in `directory`. It cannot on overlayfs, NFS, eCryptfs or older ZFS.
-pub(crate) fn supports_overlay(directory: &Path) -> std::io::Result<bool> {
+pub(crate) fn supports_overlay(directory: &Path) -> anyhow::Result<bool> {
     // containerd does not escape the separators of mount options.
     if directory.to_string_lossy().contains([',', ':', '\\', '"']) {
         return Ok(false);
@@ -41,6 +43,6 @@ pub(crate) fn supports_overlay(directory: &Path) -> std::io::Result<bool> {
     if mounted {
         umount2(&merged, MntFlags::MNT_DETACH)?;
     }
-    fs::remove_dir_all(&probe)?;
+    removal::remove_or_warn(&Record::overlay_probe(directory))?;
     Ok(mounted)
 }

@@ -16,7 +16,7 @@ use super::{
     containerd,
     supplied::Record,
 };
-use crate::state;
+use crate::{removal, state};
 
 /// The directory, below a node's, with an empty file for each archive that it has imported.
 const MARKERS: &str = "containerd/imported";
@@ -121,7 +121,7 @@ pub(super) fn set_imported(node_dir: &Path, archive: &Path, is_imported: bool) -
 
 /// Makes the node with this directory import every archive again.
 pub(super) fn forget_imports(node_dir: &Path) -> anyhow::Result<()> {
-    state::if_exists(&node_dir.join(MARKERS), fs::remove_dir_all).map(drop)
+    removal::remove_or_warn(&removal::Record::import_markers(node_dir))
 }
 
 fn receive(input: impl Read, path: &Path) -> anyhow::Result<BTreeSet<String>> {

@@ -29,7 +29,7 @@ use trireme_cluster::{Process, ReadinessCheck};
 
 pub use self::control::{ProcessStatus, Status};
 use self::pid::Handle;
-use crate::state;
+use crate::{binaries, state};
 
 /// The agent's name among the processes.
 pub const AGENT: &str = "agent";
@@ -311,8 +311,8 @@ fn command(process: &Process) -> Command {
     if let Some(namespace) = &process.namespace {
         wrappers.extend(["nsenter".to_owned(), format!("--net=/run/netns/{namespace}"), "--".to_owned()]);
     }
-    let Some((first, arguments)) = wrappers.split_first() else { return Command::new(&process.binary) };
-    let mut command = Command::new(first);
+    let Some((first, arguments)) = wrappers.split_first() else { return binaries::plain_command(&process.binary) };
+    let mut command = binaries::plain_command(first);
     command.args(arguments).arg(&process.binary);
     command
 }

@@ -26,7 +26,7 @@ pub(super) const STATE_FILES: [&str; 13] = [
 pub(crate) const STATE_DIRECTORIES: [&str; 10] =
     ["data", "nodes", "loaded-images", "logs", "pids", "instances", "postgres", "pki", "rootless", "libexec"];
 /// The files of a PKI directory that a user may supply, and that are never replaced.
-const PKI_INPUTS: [&str; 5] = ["ca.crt", "ca.key", "front-proxy-ca.crt", "front-proxy-ca.key", "sa.key"];
+pub(super) const PKI_INPUTS: [&str; 5] = ["ca.crt", "ca.key", "front-proxy-ca.crt", "front-proxy-ca.key", "sa.key"];
 const STICKY: u32 = 0o1000;
 pub(crate) const WORLD_WRITABLE: u32 = 0o002;
 
@@ -49,7 +49,12 @@ pub(crate) fn check_state_dir(root: &Path) -> anyhow::Result<bool> {
     Ok(!has_other_files && mode & STICKY == 0)
 }
 
-/// The entries that Trireme creates in a state directory, with those that identify it last.
+/// The name of an entry that keeps a directory from becoming a state directory.
+pub fn conflict(root: &Path) -> anyhow::Result<Option<String>> {
+    Ok(entries(root)?.into_iter().find(|name| is_conflict(root, name)))
+}
+
+/// The names that Trireme reserves in a state directory. A user may have files below them.
 pub fn own_entries() -> impl Iterator<Item = &'static str> {
     STATE_DIRECTORIES.into_iter().chain(["servers.version", "lock"]).chain(STATE_FILES)
 }
@@ -71,6 +76,8 @@ fn is_conflict(root: &Path, name: &str) -> bool {
         "pki" => check_pki_dir(&path).is_err(),
         "nodes" => !holds_only(|name| name.parse::<u8>().is_ok()),
         "data" => !holds_only(|name| name.starts_with("store-") || matches!(name, "recorder" | "cloud-controller")),
+        // `delete` has kept it for the entries of other clusters, and `up` keeps them too.
+        "kubeconfig" => !gitignore::has_own_patterns(root),
         "loaded-images" => !path.is_dir(),
         _ if STATE_DIRECTORIES.contains(&name) => !holds_only(|_| false),
         _ => STATE_FILES.contains(&name),

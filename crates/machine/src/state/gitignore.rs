@@ -1,7 +1,7 @@
 //! Keeps a state directory's keys and data out of a Git repository around it.
 
 use std::{
-    fs::{File, Permissions},
+    fs::{self, File, Permissions},
     io::{self, Read as _, Write as _},
     os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::Path,
@@ -10,6 +10,24 @@ use std::{
 use super::foreign::{STATE_DIRECTORIES, STATE_FILES};
 
 pub(super) const NAME: &str = ".gitignore";
+const HEADING: &str = "# The keys and data of a Trireme cluster";
+
+fn names() -> impl Iterator<Item = &'static str> {
+    STATE_FILES.into_iter().chain(STATE_DIRECTORIES).chain(["lock", "servers.version"])
+}
+
+/// Whether Trireme has created the file, and the user has not added to it. Only such a file ignores itself.
+pub(crate) fn is_own(root: &Path) -> bool {
+    let Ok(text) = fs::read_to_string(root.join(NAME)) else { return false };
+    let mut lines = Vec::from_iter(text.lines().filter(|line| !line.is_empty() && *line != HEADING));
+    lines.retain(|line| !names().any(|name| line.strip_prefix('/') == Some(name)));
+    lines == ["/.gitignore"]
+}
+
+/// Whether a cluster has added its patterns to the file.
+pub(super) fn has_own_patterns(root: &Path) -> bool {
+    fs::read_to_string(root.join(NAME)).is_ok_and(|text| text.lines().any(|line| line == HEADING))
+}
 
 /// Adds the patterns that the directory's `.gitignore` lacks. They name only Trireme's own entries, because the
 /// directory may have other uses.
@@ -24,20 +42,17 @@ pub(super) fn update(root: &Path) -> io::Result<()> {
         // Git runs as the user who ran sudo.
         file.set_permissions(Permissions::from_mode(0o644))?;
     }
-    let names = STATE_FILES.into_iter().chain(STATE_DIRECTORIES).chain(["lock", "servers.version"]);
-    let patterns = names.chain(existing.is_empty().then_some(NAME)).map(|name| format!("/{name}"));
+    let patterns = names().chain(existing.is_empty().then_some(NAME)).map(|name| format!("/{name}"));
     let missing = Vec::from_iter(patterns.filter(|pattern| !existing.lines().any(|line| line == pattern)));
     if missing.is_empty() {
         return Ok(());
     }
     let separator = if existing.is_empty() { "" } else { "\n" };
-    file.write_all(format!("{separator}# The keys and data of a Trireme cluster\n{}\n", missing.join("\n")).as_bytes())
+    file.write_all(format!("{separator}{HEADING}\n{}\n", missing.join("\n")).as_bytes())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -50,6 +65,17 @@ mod tests {
         let text = fs::read_to_string(file).unwrap();
         let count = |pattern| text.lines().filter(|line| *line == pattern).count();
         assert_eq!(["build", "/pki", "/kubeconfig", "/data", "/.gitignore"].map(count), [1, 1, 1, 1, 0], "{text}");
+    }
+
+    #[test]
+    fn a_file_that_the_user_has_added_to_is_the_users() {
+        let directory = tempfile::tempdir().unwrap();
+        update(directory.path()).unwrap();
+        assert!(is_own(directory.path()));
+
+        let file = directory.path().join(NAME);
+        fs::write(&file, format!("/build\n{}", fs::read_to_string(&file).unwrap())).unwrap();
+        assert!(!is_own(directory.path()) && has_own_patterns(directory.path()));
     }
 
     #[test]

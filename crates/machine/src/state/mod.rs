@@ -22,14 +22,17 @@
 //! rootless/           the pid file and the log of the namespaces of a cluster without root
 //! lock                held by `up` and `down` while they work
 //! ```
+//!
+//! A new file also needs a rule in `removal/layout.rs`, or `trireme delete` keeps it.
 
 pub mod ca_hash;
 pub mod foreign;
 pub mod generation;
-mod gitignore;
+pub(crate) mod gitignore;
 pub mod joined;
 pub mod keys;
 pub mod lock;
+pub(crate) mod supplied;
 
 use std::{
     collections::BTreeMap,
@@ -213,6 +216,9 @@ impl StateDir {
         fs::create_dir_all(root).with_context(create_error)?;
         if foreign::check_state_dir(root)? {
             fs::set_permissions(root, fs::Permissions::from_mode(0o700)).with_context(create_error)?;
+        }
+        if !foreign::is_state_dir(root) {
+            supplied::record(&root.join("pki"))?;
         }
         Ok(Self { root: root.canonicalize().with_context(|| root.display().to_string())? })
     }

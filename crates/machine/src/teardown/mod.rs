@@ -26,7 +26,8 @@ use crate::{
     host::{self, cgroup},
     multicall, planning,
     process::Processes,
-    state::{LocalCluster, RUN_DIR, StateDir, if_exists, joined, lock},
+    removal::{self, Record},
+    state::{LocalCluster, RUN_DIR, StateDir, joined, lock},
 };
 
 /// Directories that containerd and the CNI plugins create outside the state directory, children first.
@@ -181,7 +182,7 @@ fn clean_up_nodes(state: &StateDir, location: &StateDir, cluster: Option<&LocalC
     host::remove(&id, errors);
     host::remove_pod_netns(&stopped.namespaces, errors);
     cgroup::remove_tree(&id);
-    errors.record(if_exists(&location.run_dir(), fs::remove_dir_all));
+    errors.record(removal::remove_or_warn(&Record::run_dir(location)));
     stopped.processes
 }
 
@@ -230,8 +231,10 @@ pub fn has_mounts(directory: &Path) -> anyhow::Result<bool> {
     Ok(mount_points()?.iter().any(|path| Path::new(path).starts_with(directory)))
 }
 
-fn mount_points() -> anyhow::Result<Vec<String>> {
-    let mounts = fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
+pub(crate) fn mount_points() -> anyhow::Result<Vec<String>> {
+    // A thread can have a mount namespace of its own.
+    let mounts = fs::read("/proc/thread-self/mounts").context("/proc/thread-self/mounts")?;
+    let mounts = String::from_utf8_lossy(&mounts);
     Ok(mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect())
 }
 

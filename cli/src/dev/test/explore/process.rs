@@ -39,6 +39,7 @@ pub(super) async fn run(words: &[impl AsRef<OsStr>], environment: Environment<'_
     let Environment { kubeconfig, job, log } = environment;
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let output = || log.map_or_else(|| Ok(Stdio::from(io::stderr())), |log| log.try_clone().map(Stdio::from));
+    #[allow(clippy::disallowed_methods, reason = "the command is the user's")]
     let mut command = Command::new(program);
     command.args(arguments).envs(kubeconfig.map(|file| ("KUBECONFIG", file))).env("TRIREME_JOB", job.to_string());
     let mut child = command.stdin(Stdio::null()).stdout(output()?).stderr(output()?).process_group(0).spawn()?;

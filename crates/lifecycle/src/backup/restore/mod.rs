@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use trireme_machine::{
+    removal::{self, Record},
     shell,
     state::{StateDir, keys, lock},
 };
@@ -154,11 +155,11 @@ pub fn check_state_dir(dir: &Path) -> anyhow::Result<()> {
 /// Populates empty directories, and empties them again on failure: a partial restore must not look like a cluster.
 fn populate<T>(dirs: &[&Path], write: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     ensure_empty(dirs)?;
+    let records = dirs.iter().map(|dir| Record::new_entries(dir)).collect::<anyhow::Result<Vec<_>>>()?;
+
     write().inspect_err(|_| {
-        for path in dirs.iter().flat_map(|dir| contents(dir).unwrap_or_default()) {
-            if let Err(error) = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
-                trireme_machine::notices::warn(format_args!("failed to remove {}: {error}", path.display()));
-            }
+        for error in records.iter().filter_map(|record| removal::remove(record).err()) {
+            trireme_machine::notices::warn(format_args!("{error:#}"));
         }
     })
 }

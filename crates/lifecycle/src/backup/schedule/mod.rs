@@ -10,7 +10,10 @@ use jiff::Timestamp;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use trireme_cluster::backup::Backup;
-use trireme_machine::state::{self, StateDir};
+use trireme_machine::{
+    removal,
+    state::{self, StateDir},
+};
 
 pub use self::plan::Completed;
 use self::{
@@ -102,7 +105,9 @@ impl Scheduler {
         let name = &self.record.file_name(time);
         // An interrupted backup may have left files there.
         let scratch = record_file(&self.state).with_file_name("scratch");
-        let _absent = fs::remove_dir_all(&scratch);
+        if let Err(error) = removal::remove_or_warn(&removal::Record::backup_scratch(&self.state)) {
+            trireme_machine::notices::warn(format_args!("{error:#}"));
+        }
         create::ensure_directory(&scratch)?;
         let request = Request {
             cluster,
