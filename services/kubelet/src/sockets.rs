@@ -8,6 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde::Serialize;
 
 use crate::cgroup::Reader;
+use crate::cri::Cri;
+use trireme_service::tasks;
 
 /// The states of `/proc/net/tcp` and `udp`.
 const TCP_ESTABLISHED: u8 = 0x01;
@@ -47,11 +49,10 @@ struct Row {
 }
 
 impl Tables {
-    /// Reads the network namespace of one of these containers. `None` if none is running.
-    pub(crate) async fn read(cgroups: Reader, pod_uid: String, containers: Vec<String>) -> Option<Self> {
+    /// Reads the network namespace of one of these containers. `None` if none has a process on this node.
+    pub(crate) async fn read(cri: &Cri, cgroups: Reader, pod_uid: String, containers: Vec<String>) -> Option<Self> {
+        let pid = any_pid(cri, cgroups, pod_uid, containers).await?;
         let read = move || {
-            let pod = cgroups.find_pod(&pod_uid)?;
-            let pid = containers.iter().find_map(|id| cgroups.any_pid(&cgroups.find_container(&pod, id)?))?;
             let table = |file: &str| {
                 // A kernel may lack IPv6.
                 let text = read_to_string(format!("/proc/{pid}/net/{file}")).ok()?
@@ -60,7 +61,7 @@ impl Tables {
             };
             Some(Self { tcp: table("tcp")?, udp: table("udp")? })
         };
-        trireme_service::tasks::blocking(read).await.ok()?
+        tasks::blocking(read).await.ok()?
     }
 
     pub(crate) fn listeners(&self) -> BTreeSet<Listener> {
@@ -94,6 +95,23 @@ impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", SocketAddr::new(self.address, self.port), self.protocol)
     }
+}
+
+/// A process of one of these containers.
+async fn any_pid(cri: &Cri, cgroups: Reader, pod_uid: String, containers: Vec<String>) -> Option<u32> {
+    let reader = cgroups.clone();
+    if let Some(pod) = tasks::blocking(move || reader.find_pod(&pod_uid)).await.ok()? {
+        let find = move || containers.iter().find_map(|id| cgroups.any_pid(&cgroups.find_container(&pod, id)?));
+        return tasks::blocking(find).await.ok()?;
+    }
+
+    // A node without cgroups shares its namespaces with the runtime, so the runtime's pids are valid here.
+    for id in &containers {
+        if let Ok(Some(pid)) = cri.container_pid(id).await {
+            return Some(pid);
+        }
+    }
+    None
 }
 
 fn parse_row(line: &str) -> Option<Row> {

@@ -75,7 +75,7 @@ async fn report_listeners(host: &Host, pod: &Pod, run: &ContainerState, probe: O
     if uses_host_network || probe.is_none_or(|probe| probe.exec.is_some()) {
         return;
     }
-    let tables = Tables::read(host.cgroups.reader(), view::uid(pod).to_owned(), vec![run.id.clone()]).await;
+    let tables = Tables::read(&host.cri, host.cgroups.reader(), view::uid(pod).to_owned(), vec![run.id.clone()]).await;
     let Some(tables) = tables else { return };
     let listeners = Vec::from_iter(tables.listeners().iter().take(MAX_REPORTED_LISTENERS).map(ToString::to_string));
     let listeners = if listeners.is_empty() { "no port".to_owned() } else { listeners.join(", ") };

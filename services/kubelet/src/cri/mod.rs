@@ -267,6 +267,19 @@ impl Cri {
         }
     }
 
+    /// The first process of a running container, if the runtime's verbose status has it, as containerd's and CRI-O's do.
+    pub(crate) async fn container_pid(&self, id: &str) -> Result<Option<u32>> {
+        let request = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: true };
+        let call = async { self.services.runtime().container_status(request).await };
+        let response = self.call("ContainerStatus", CALL_TIMEOUT, call).await?;
+        if response.status.is_none_or(|status| status.state() != pb::ContainerState::ContainerRunning) {
+            return Ok(None);
+        }
+
+        let info = response.info.get("info").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        Ok(info.and_then(|info| u32::try_from(info["pid"].as_u64()?).ok()))
+    }
+
     /// Creates a container in a sandbox and returns its ID.
     pub async fn create_container(
         &self,

@@ -44,6 +44,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 use trireme_https::Settings;
+use trireme_proto::runtime::v1::ContainerState;
 use trireme_service::actor::Address;
 use trireme_service::health::Health;
 use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
@@ -291,9 +292,14 @@ async fn socket_tables(state: &Data, path: &ContainerPath) -> std::result::Resul
     let containers = state.host.cri.list_containers(Some(&uid)).await;
     let containers =
         containers.map_err(|error| text_response(500, format!("failed to list the Pod's containers: {error}\n")))?;
-    let ids = Vec::from_iter(containers.into_iter().map(|container| container.id));
-    let tables = Tables::read(state.host.cgroups.reader(), uid, ids).await;
-    tables.ok_or_else(|| text_response(500, "no container of the Pod is running\n"))
+    let running = containers.into_iter().filter(|container| container.state() == ContainerState::ContainerRunning);
+    let ids = Vec::from_iter(running.map(|container| container.id));
+    if ids.is_empty() {
+        return Err(text_response(500, "no container of the Pod is running\n"));
+    }
+
+    let tables = Tables::read(&state.host.cri, state.host.cgroups.reader(), uid, ids).await;
+    tables.ok_or_else(|| text_response(500, "the node sees no process of the Pod, which may run in a VM\n"))
 }
 
 async fn container_logs(

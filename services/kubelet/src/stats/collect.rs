@@ -67,7 +67,8 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: Cont
         Ok(Snapshot { node, pods })
     })
     .await?;
-    let lacks_cgroup = snapshot.pods.iter().flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());
+    let measured_pods = snapshot.pods.iter().filter(|pod| pod.usage.is_some());
+    let lacks_cgroup = measured_pods.flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());
     if detail == Detail::Everything {
         add_image_fs(&sources, &mut snapshot.node).await;
     }
@@ -197,11 +198,17 @@ fn add_runtime_stats(snapshot: &mut Snapshot, runtime_stats: &[pb::ContainerStat
     let by_id: HashMap<&str, _> =
         runtime_stats.iter().filter_map(|stats| Some((stats.attributes.as_ref()?.id.as_str(), stats))).collect();
     let image_fs = snapshot.node.image_fs;
-    for container in snapshot.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
-        let Some(stats) = by_id.get(container.id.as_str()) else { continue };
-        container.rootfs =
-            image_fs.zip(stats.writable_layer.as_ref()).map(|(fs, layer)| with_reported_usage(fs, layer));
-        container.usage = container.usage.take().or_else(|| runtime_usage(&container.id, stats));
+    for pod in &mut snapshot.pods {
+        for container in &mut pod.containers {
+            let Some(stats) = by_id.get(container.id.as_str()) else { continue };
+            container.rootfs =
+                image_fs.zip(stats.writable_layer.as_ref()).map(|(fs, layer)| with_reported_usage(fs, layer));
+
+            // If the Pod has no cgroup either, the runtime measures an enclosing one, such as the whole machine's.
+            if container.usage.is_none() && pod.usage.is_some() {
+                container.usage = runtime_usage(&container.id, stats);
+            }
+        }
     }
 }
 
