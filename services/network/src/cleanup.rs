@@ -6,16 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use serde_json::Value;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 
 use crate::agent::conf_file;
+use crate::cni::{self, Verb, records};
 use crate::family::Family;
 use crate::plan::Settings;
-use crate::system::{COMMAND_TIMEOUT, NFT, RULE_COMMENT, iptables, run};
+use crate::system::{NFT, RULE_COMMENT, iptables, run};
 use crate::table::Table;
 use crate::{Error, policy, routes, vxlan};
 
@@ -141,17 +139,6 @@ fn host_port_removals(rules: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-/// Records of this network: `<network>-<container id>-<interface>`. Another network's name may begin with this one's.
-fn records(dir: &Path, network: &str) -> Vec<PathBuf> {
-    let matches_network = |name: &str| {
-        let rest = name.strip_prefix(network).and_then(|rest| rest.strip_prefix('-'));
-        let id = rest.and_then(|rest| rest.split_once('-')).map_or("", |(id, _)| id);
-        id.len() == 64 && id.chars().all(|c| c.is_ascii_hexdigit())
-    };
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_name().to_str().is_some_and(matches_network)).map(|entry| entry.path()).collect()
-}
-
 /// Calls DEL on an attachment's plugins in reverse order, as a runtime does for a Pod whose namespace is gone, and
 /// removes its record.
 async fn detach(record: &Path, settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
@@ -162,19 +149,12 @@ async fn detach(record: &Path, settings: &Settings, dirs: &CniDirs) -> Result<()
     // The plugins need both; without them the record is useless.
     if let (Some(list), Some(attachment)) = (conflist, attachment) {
         for plugin in list["plugins"].as_array().into_iter().flatten().rev() {
-            let plugin_type = plugin["type"].as_str().unwrap_or_default();
-            let mut config = plugin.clone();
-            config["cniVersion"] = list["cniVersion"].clone();
-            config["name"] = list["name"].clone();
-            config["prevResult"] = attachment["result"].clone();
+            let mut config = cni::config(&list, plugin, &attachment);
             // The directory may have been moved since the configuration was written.
             if let Some(directory) = config.pointer_mut("/ipam/dataDir") {
                 *directory = settings.ipam_dir.to_string_lossy().into();
             }
-            if attachment["capabilityArgs"].is_object() {
-                config["runtimeConfig"] = attachment["capabilityArgs"].clone();
-            }
-            call_del(&dirs.bin_dir, plugin_type, &attachment, &config.to_string()).await?;
+            cni::call(&dirs.bin_dir, Verb::Del, &attachment, &config).await?;
         }
         // containerd attaches every Pod to its own loopback too, and that was removed with the Pod's namespace.
         if let Some(id) = attachment["containerId"].as_str().filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))
@@ -183,35 +163,6 @@ async fn detach(record: &Path, settings: &Settings, dirs: &CniDirs) -> Result<()
         }
     }
     remove_file(record)
-}
-
-/// Calls DEL on one plugin.
-async fn call_del(bin_dir: &Path, plugin_type: &str, attachment: &Value, config: &str) -> Result<(), Error> {
-    let failed = |reason: String| Error::Failed { command: format!("{plugin_type} DEL"), reason };
-    let mut child = Command::new(bin_dir.join(plugin_type))
-        .env("CNI_COMMAND", "DEL")
-        .env("CNI_CONTAINERID", attachment["containerId"].as_str().unwrap_or_default())
-        .env("CNI_IFNAME", attachment["ifName"].as_str().unwrap_or("eth0"))
-        .env("CNI_NETNS", "")
-        .env("CNI_PATH", bin_dir)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| failed(error.to_string()))?;
-    let stdin = child.stdin.take();
-    let exchange = async move {
-        if let Some(mut stdin) = stdin {
-            // A plugin that fails early closes the pipe, and its output has the reason.
-            let _ = stdin.write_all(config.as_bytes()).await;
-        }
-        child.wait_with_output().await
-    };
-    let output = tokio::time::timeout(COMMAND_TIMEOUT, exchange).await;
-    let output = output.map_err(|_| failed(format!("timed out after {COMMAND_TIMEOUT:?}")))?;
-    let output = output.map_err(|error| failed(error.to_string()))?;
-    if output.status.success() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&output.stdout).into_owned())) }
 }
 
 fn remove_file(path: &Path) -> Result<(), Error> {

@@ -6,7 +6,8 @@
 //! Each IP family of the Node's Pod CIDRs has a plan of its own.
 //!
 //! There are two supervised actors: [`agent::Agent`] and [`policy::Enforcer`]. Each syncs when a watched object
-//! changes, and every `--sync-period` to repair drift.
+//! changes, and every `--sync-period` to repair drift. At that period, `host_ports` also restores the rules of Pods'
+//! host ports.
 //!
 //! Invariants:
 //! - The CNI configuration is written last and atomically, after the routes, rules and policies are in place.
@@ -18,11 +19,13 @@
 pub mod actor;
 pub mod agent;
 pub mod cleanup;
+mod cni;
 mod compat;
 mod config;
 mod entry;
 mod error;
 mod family;
+mod host_ports;
 mod ipv4;
 pub mod overlay;
 pub mod plan;

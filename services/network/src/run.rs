@@ -13,6 +13,7 @@ use trireme_service::health::{Flag, Scope};
 use crate::actor::{Handle, Reconciler};
 use crate::agent::{self, Agent};
 use crate::cleanup::{self, CniDirs};
+use crate::host_ports::HostPorts;
 use crate::{Args, Error, policy};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,12 +26,12 @@ const HEALTH_ADDRESS: &str = "127.0.0.1:10261";
 /// A flag is invalid, or the health endpoint's address is in use.
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let (settings, cluster_cidrs) = (args.settings()?, args.cluster_cidrs()?);
+    let dirs = CniDirs {
+        conf_dir: args.cni_conf_dir.clone(),
+        bin_dir: args.cni_bin_dir.clone(),
+        results: PathBuf::from(cleanup::RESULTS),
+    };
     if args.cleanup {
-        let dirs = CniDirs {
-            conf_dir: args.cni_conf_dir,
-            bin_dir: args.cni_bin_dir,
-            results: PathBuf::from(cleanup::RESULTS),
-        };
         cleanup::cleanup(&settings, &dirs).await?;
         tracing::info!(network = settings.name, "removed the Pod network");
         return Ok(());
@@ -41,6 +42,9 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     client.record_spans(&tasks);
     let nodes = Informer::<Node>::builder(&client).transform(strip_unused_fields).start(&tasks);
     let ready = context.health.add_manual_check("pod-network", Scope::Ready);
+
+    let has_host_ports = context.health.add_manual_check("host-ports", Scope::Ready);
+    tasks.spawn("host ports", HostPorts::new(settings.clone(), dirs).run(args.sync_period, has_host_ports));
 
     let (pods_may_start, mut policies_applied) = watch::channel(!args.network_policy);
     if args.network_policy {
