@@ -32,3 +32,15 @@ cases:
   omits: [runs without root]
   objects: [{kind: Pod, metadata: *p, status: *crashing, spec: {nodeName: n1, containers: [{name: c}]}}]
   observed: {the log of p/c: "error: open /data/db: Permission denied"}
+- about: the developer's own ID cannot write to the mounted sources
+  why: Pod/default/p
+  answer: workload CrashLoopBackOff
+  says: [belong to the container's user 0, set runAsUser to 0]
+  objects: [{kind: Pod, metadata: *p, status: *crashing, spec: {nodeName: n1, securityContext: {runAsUser: 1000}, volumes: [{name: src, hostPath: {path: /home/me/src}}], containers: [{name: c}]}}]
+  observed: {the log of p/c: "error: open /src/cache: Permission denied"}
+- about: the proxy of the node is down
+  why: Pod/default/p
+  answer: image ErrImagePull
+  says: [cannot connect to the proxy, HTTPS_PROXY]
+  objects:
+  - {kind: Pod, metadata: *p, spec: {nodeName: n1, containers: [{name: c, image: "app:1"}]}, status: {phase: Pending, containerStatuses: [{name: c, image: "app:1", state: {waiting: {reason: ErrImagePull, message: "failed to do request: proxyconnect tcp: dial tcp 127.0.0.1:3128: connect: connection refused"}}}]}}

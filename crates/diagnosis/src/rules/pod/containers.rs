@@ -78,6 +78,9 @@ fn explain_image(facts: &Facts, pod: &Object, container: &Value, message: &str, 
         _ if mentions(message, &["429 Too Many Requests", "toomanyrequests"]) => finding
             .because("The registry limits the rate of pulls, usually most of all for anonymous ones.")
             .next("log in to the registry with a Secret in spec.imagePullSecrets, or use a mirror"),
+        _ if message.contains("proxyconnect") => finding
+            .because("Its node cannot connect to the proxy that it pulls through.")
+            .next("start that proxy, or correct HTTPS_PROXY and NO_PROXY where the node is started"),
         "Always" if is_present => finding
             .because("Its node has the image, but imagePullPolicy is Always, the default for the tag latest.")
             .next(format!("set {field}.imagePullPolicy to IfNotPresent, or use another tag")),

@@ -47,8 +47,22 @@ fn cause(pod: &Object, finding: &Finding) -> Option<(String, String)> {
     };
     let wants_root = finding.component == Component::Volume || pod.containers().any(has_privileges);
     let is_denied = mentions(&["peration not permitted", "ermission denied", "must be superuser"]);
-    with_root("so even a privileged container cannot use devices, mount disks or change the kernel's settings")
-        .filter(|_| wants_root && is_denied)
+    if wants_root && is_denied {
+        return with_root(
+            "so even a privileged container cannot use devices, mount disks or change the kernel's settings",
+        );
+    }
+
+    let has_host_path = pod.list("/spec/volumes").iter().any(|volume| volume["hostPath"].is_object());
+    let is_root = |container: &Value| match container["securityContext"]["runAsUser"].as_i64() {
+        Some(user) => user == 0,
+        None => pod.at("/spec/securityContext/runAsUser") == 0,
+    };
+    if is_denied && has_host_path && !pod.containers().all(is_root) {
+        let cause = "so your files in a hostPath volume belong to the container's user 0";
+        return Some((cause.to_owned(), "to write to them, set runAsUser to 0, which is you on the host".to_owned()));
+    }
+    None
 }
 
 /// The users and groups that the Pod's spec names.
