@@ -37,6 +37,7 @@ mod helm_chart;
 mod high_availability;
 mod history;
 mod host;
+mod host_network;
 mod images;
 mod join;
 mod key_rotation;

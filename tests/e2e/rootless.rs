@@ -13,6 +13,7 @@ use trireme_testkit::{
 
 use crate::{
     host::{isolate, sh},
+    host_network::serve,
     pages::Shell,
     support::LONG_TIMEOUT,
 };
@@ -56,6 +57,18 @@ apiVersion: v1
 kind: Service
 metadata: {name: echo}
 spec: {type: LoadBalancer, selector: {app: echo}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}
+";
+
+/// A Pod that mounts the project.
+const SOURCES: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: dev}
+spec:
+  terminationGracePeriodSeconds: 1
+  securityContext: {runAsUser: 0}
+  volumes: [{name: src, hostPath: {path: PROJECT, type: Directory}}]
+  containers: [{name: dev, image: 'trireme.local/echo:1', volumeMounts: [{name: src, mountPath: /src}]}]
 ";
 
 /// A host with a user who has no sudo. Like Docker's package of RootlessKit, it has no `rootlessctl`.
@@ -190,6 +203,55 @@ fn two_named_clusters_run_pods_keep_their_volumes_and_leave_nothing() -> anyhow:
 }
 
 #[test]
+fn pods_see_the_hosts_network_and_every_status_is_true() -> anyhow::Result<()> {
+    let host = Host::new(65_536)?;
+    let root = host.directory.path();
+    fs::write(root.join("sources.yaml"), SOURCES.replace("PROJECT", &root.join("home/project").to_string_lossy()))?;
+    sh(&format!(
+        "cd {}; printf 'nameserver 127.0.0.53\\nsearch corp.test\\n' > resolv.conf; cp /etc/hosts hosts
+        for file in resolv.conf hosts; do mount --bind $file /etc/$file; done
+        ip link add tun0 up type bridge; for range in 10.0.2.0/24 10.244.0.0/16; do ip route add $range dev tun0; done",
+        root.display()
+    ))?;
+    let [proxy, _named, unnamed] = [serve("127.0.0.1:3128")?, serve("127.0.0.1:7002")?, serve("127.0.0.1:7003")?];
+    let up = "HTTPS_PROXY=http://127.0.0.1:3128 trireme up --name dev --no-examples --no-recorder --no-console \
+        --no-metrics-server --loopback-ports 7002";
+    let started = host.run(up)?;
+    assert!(started.stderr.contains("Pods get addresses of 10.245.0.0/16"), "{started:?}");
+    host.wait_for("kubectl apply -f ../../sources.yaml; kubectl exec dev -- /echo write /src/cache written")?;
+    assert_eq!(host.run("stat -c %u cache")?.ok()?, format!("{USER}\n"));
+
+    // The host's names, its named port and its proxy.
+    let exec = "kubectl exec dev -- /echo";
+    assert_eq!(host.wait_for(&format!("{exec} resolve host.trireme.internal"))?, "10.255.255.2\n");
+    assert!(host.run(&format!("{exec} get host.trireme.internal:7002"))?.ok()?.ends_with("hello"));
+    host.refusal(&format!("timeout 5 {exec} get host.trireme.internal:7003"))?;
+    assert!(unnamed.try_recv().is_err());
+    fs::write(root.join("hosts"), "192.0.2.2 db.corp.test\n")?;
+    assert_eq!(host.wait_for(&format!("{exec} resolve db"))?, "192.0.2.2\n");
+    host.run("kubectl run pull --image registry.test/app:1")?.ok()?;
+    assert!(proxy.recv_timeout(LONG_TIMEOUT)?.starts_with("CONNECT registry.test:443"));
+    sh("ip route add 10.255.0.0/16 dev tun0")?;
+    host.wait_for("trireme status | grep \"10.255.255.0/24, overlaps the host's route to 10.255.0.0/16\"")?;
+
+    // Without a cgroup, a Pod has sockets and no metrics.
+    let kubelet = "kubectl get --raw /api/v1/nodes/node-1/proxy";
+    assert!(host.run(&format!("{kubelet}/sockets/default/dev"))?.ok()?.contains("8080"));
+    let metrics = host.run(&format!("{kubelet}/metrics/resource"))?.ok()?;
+    assert!(metrics.contains("resource_scrape_error 0") && !metrics.contains("container_memory"), "{metrics}");
+
+    // The forwarded ports depend on nothing in TMPDIR, and `status` and `up` notice when they fail.
+    host.run("rm -rf ../tmp/*; kubectl get nodes; trireme status | grep PUBLISHED")?.ok()?;
+    let scratch = "~/.local/state/trireme/dev/rootless/scratch";
+    for (socket, cause) in [(".bp.sock", "the host cannot connect"), ("api.sock", "RootlessKit does not respond")] {
+        let Output { code, stdout, .. } = host.run(&format!("rm {scratch}/{socket}; trireme status"))?;
+        assert!(code == 1 && stdout.contains(cause) && !stdout.contains("PUBLISHED"), "{stdout}");
+    }
+    host.run(&format!("{up}; kubectl get nodes; trireme status | grep PUBLISHED"))?.ok()?;
+    Ok(())
+}
+
+#[test]
 fn a_projects_cluster_stays_outside_it_and_recovers_from_a_killed_agent_and_launcher() -> anyhow::Result<()> {
     let host = Host::new(65_536)?;
     let up = "trireme up --only store,apiserver,containerd";
@@ -221,6 +283,7 @@ fn refusals_name_every_cause_and_change_nothing() -> anyhow::Result<()> {
     }
     assert!(host.refusal("trireme up --cgroup-driver systemd")?.contains("cannot have --cgroup-driver"));
     assert!(host.refusal("echo 'version: 1' | trireme up --config /dev/stdin")?.contains("regular file"));
+    assert!(host.refusal("trireme up --nodes 0 --loopback-ports 5432")?.contains("needs a node"));
     host.run("kubectl config set-context work")?.ok()?;
     assert!(host.refusal("trireme up --name work --nodes 0")?.contains("belongs to another cluster"));
     assert!(host.refusal("trireme delete --name a --yes")?.contains("no cluster named a"));

@@ -2,12 +2,12 @@
 //!
 //! It listens inside each node's network namespace on the address that the service has on the host, so that
 //! `/etc/resolv.conf`, URLs and certificates are valid there unchanged. Pods have their own loopback interface, and
-//! reach the resolver at the bridge address instead.
+//! reach the resolver, and the ports that the user has named, at the bridge address instead.
 
 use std::{
     fs::File,
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -19,6 +19,7 @@ use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
     sync::Semaphore,
 };
+use trireme_cluster::spec::Ranges;
 use trireme_service::tasks;
 
 const DNS_PORT: u16 = 53;
@@ -40,6 +41,12 @@ pub(crate) struct Options {
     /// Loopback address of a TCP service. Repeatable.
     #[arg(long)]
     tcp: Vec<SocketAddr>,
+    /// Address at which Pods reach the same port of the loopback interface. Repeatable.
+    #[arg(long, requires = "clients")]
+    expose: Vec<SocketAddr>,
+    /// Networks that may connect to those addresses. Repeatable.
+    #[arg(long)]
+    clients: Vec<Ranges>,
     /// Address at which Pods reach the resolvers.
     #[arg(long)]
     bridge_address: Ipv4Addr,
@@ -64,7 +71,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
                 // `localhost` has two addresses, and the service may listen on only one.
                 let others = options.tcp.iter().filter(|other| other.port() == address.port() && *other != address);
                 let targets: Vec<_> = std::iter::once(address).chain(others).copied().collect();
-                skip_if_unbindable(*address, listen_tcp(*address, targets.into()))?;
+                skip_if_unbindable(*address, listen_tcp(*address, targets.into(), None))?;
             }
             anyhow::Ok(())
         };
@@ -74,6 +81,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     runtime.block_on(async {
         if !resolvers.is_empty() {
             listen_dns((options.bridge_address, DNS_PORT).into(), &resolvers)?;
+        }
+        for address in &options.expose {
+            let targets = [(Ipv4Addr::LOCALHOST, address.port()).into(), (Ipv6Addr::LOCALHOST, address.port()).into()];
+            // A neighbor on the LAN can send packets to the bridge's address too.
+            skip_if_unbindable(*address, listen_tcp(*address, targets.into(), Some(options.clients.clone())))?;
         }
         let health = TcpListener::bind((Ipv4Addr::LOCALHOST, options.health_port)).await.context("health port")?;
         loop {
@@ -98,19 +110,24 @@ fn skip_if_unbindable(address: SocketAddr, result: io::Result<()>) -> anyhow::Re
 
 fn listen_dns(address: SocketAddr, resolvers: &[SocketAddr]) -> anyhow::Result<()> {
     skip_if_unbindable(address, listen_udp(address, resolvers.into()))?;
-    skip_if_unbindable(address, listen_tcp(address, resolvers.into()))
+    skip_if_unbindable(address, listen_tcp(address, resolvers.into(), None))
 }
 
-fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()> {
+/// With `clients`, it closes the connections from other networks.
+fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>, clients: Option<Vec<Ranges>>) -> io::Result<()> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     let (listener, permits) = (TcpListener::from_std(listener)?, Arc::new(Semaphore::new(MAX_CONCURRENCY)));
     tasks::detach(async move {
         while let Ok(permit) = permits.clone().acquire_owned().await {
-            let Ok((mut client, _)) = listener.accept().await else {
+            let Ok((mut client, peer)) = listener.accept().await else {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
+            if clients.as_ref().is_some_and(|clients| !clients.iter().any(|ranges| ranges.overlaps(peer.ip().into()))) {
+                continue;
+            }
+
             let targets = targets.clone();
             // On an error the connection closes, which the client reports.
             let relay = async move {

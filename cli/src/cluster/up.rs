@@ -3,6 +3,7 @@
 mod given;
 
 use std::{
+    num::NonZeroU16,
     path::{Path, PathBuf},
     time::Instant,
 };
@@ -95,6 +96,9 @@ pub(crate) struct Options {
     /// How the nodes' proxies implement Services. Changing it removes the other mode's rules.
     #[arg(long, value_name = "MODE", value_enum, default_value_t)]
     proxy_mode: ProxyMode,
+    /// TCP ports of this host's loopback interface that Pods reach at host.trireme.internal (comma-separated).
+    #[arg(long, value_name = "PORTS", value_delimiter = ',')]
+    loopback_ports: Vec<NonZeroU16>,
     /// Set a flag of a service, such as controllers.node-monitor-grace-period=20s. Repeatable.
     #[arg(long, value_name = "SERVICE.FLAG=VALUE", value_parser = tilde::parse_setting)]
     set: Vec<Setting>,
@@ -291,8 +295,9 @@ impl Options {
         // Only a file can specify them.
         spec.api.address = previous.api.address;
         spec.network.load_balancer_pool = previous.network.load_balancer_pool;
-        let is_fixed = self.ip_family.is_none() || has_data()?;
-        spec.resolve(stored.as_ref().filter(|_| is_fixed))
+        let has_ranges = previous.network.pod_cidr.is_some();
+        let is_fixed = has_ranges && self.ip_family.is_none() || has_data()?;
+        converge::resolve_ranges(spec, stored.as_ref().filter(|_| is_fixed))
     }
 
     /// Whether omitted options keep their previous values. For a state directory they return to their defaults.
@@ -313,6 +318,7 @@ impl Options {
         spec.simulated_nodes = self.simulated_nodes.unwrap_or_default();
         (spec.api.port, spec.network.proxy_mode) = (self.api_port, self.proxy_mode);
         spec.network.ip_family = self.ip_family;
+        spec.network.loopback_ports.clone_from(&self.loopback_ports);
         spec.default_storage_class = !self.no_default_storage_class;
         (spec.metrics_server, spec.recorder) = (!self.no_metrics_server, !self.no_recorder);
         (spec.console, spec.components) = (!self.no_console, self.components.clone());
@@ -389,7 +395,8 @@ mod tests {
         --otlp=http://127.0.0.1:4317 --ip-family=dual --proxy-mode=iptables --set=dns.v=2 --no-default-storage-class \
         --no-metrics-server --no-recorder --no-console --docker-login --images=/images --manifests=/manifests --ingress \
         --gateway-api-crds=/crds --registry --registry-hosts=/hosts --runtime-handler=kata=io.containerd.kata.v2 \
-        --cgroup-driver=systemd --disable=dns --container-runtime-endpoint=/run/crio.sock --cloud-provider=external";
+        --cgroup-driver=systemd --disable=dns --container-runtime-endpoint=/run/crio.sock --cloud-provider=external \
+        --loopback-ports=5432";
 
     /// The specification of an `up` that follows another.
     fn after(first: &str, second: &str) -> anyhow::Result<Spec> {

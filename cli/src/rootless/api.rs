@@ -2,7 +2,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddrV4},
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use http::{Method, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::{net::UnixStream, time::timeout};
-use trireme_machine::{api::SocketAddress, process::probe};
+use trireme_machine::{api::SocketAddress, process::probe, state::StateDir};
 
 const PORTS: &str = "/v1/ports";
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,9 +56,13 @@ impl Forward {
 }
 
 impl Api {
-    /// `scratch` is RootlessKit's directory.
-    pub(super) fn new(scratch: &Path) -> Self {
-        Self { socket: scratch.join("api.sock") }
+    pub(super) fn of(state: &StateDir) -> Self {
+        Self { socket: super::scratch(state).join("api.sock") }
+    }
+
+    pub(super) fn is_listening(&self) -> bool {
+        let address = SocketAddress::open(&self.socket);
+        address.and_then(|address| std::os::unix::net::UnixStream::connect(address.path())).is_ok()
     }
 
     pub(super) async fn list(&self) -> anyhow::Result<Vec<Active>> {

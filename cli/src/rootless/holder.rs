@@ -1,24 +1,31 @@
 //! `trireme rootless` (internal): the process that RootlessKit starts. The namespaces end when it exits.
 //!
-//! It does for the agent what systemd does under root, and publishes the cluster's ports.
+//! It does for the agent what systemd does under root, publishes the cluster's ports, and lets the cluster reach the host.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsString,
+    fs,
+    net::Ipv4Addr,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use nix::{
-    mount::{MsFlags, mount},
+    mount::{MntFlags, MsFlags, mount, umount2},
     sys::wait::{WaitPidFlag, WaitStatus, waitpid},
 };
 use tokio::signal::unix::{SignalKind, signal};
 use trireme_lifecycle::supervision;
 use trireme_machine::{host::rootless, process::AGENT, state::StateDir, teardown};
 
-use super::{READY_FILE, WRITABLE, publish};
+use super::{
+    READY_FILE, WRITABLE, host_access,
+    host_files::{self, Uplink},
+    launcher, publish,
+};
 
 /// The host's files at which a node has its own. Without `/run/systemd`, nothing inside talks to the host's systemd.
 const REPLACED: [&str; 14] = [
@@ -48,23 +55,38 @@ pub(crate) struct Options {
     /// Why no cgroup is delegated.
     #[arg(long)]
     limits_warning: Option<String>,
+    /// The first address of the /24 between the host and the namespaces.
+    #[arg(long, default_value = "10.0.2.0")]
+    uplink: Ipv4Addr,
+    /// RootlessKit's command line. With it, this process is the launcher, which stays outside.
+    #[arg(last = true)]
+    launch: Vec<OsString>,
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let scratch = PathBuf::from(env::var_os("ROOTLESSKIT_STATE_DIR").context("only `trireme up` runs this command")?);
+    let uplink = Uplink(options.uplink);
+    if !options.launch.is_empty() {
+        let state = StateDir::existing(&options.directory).context("the state directory is gone")?;
+        return launcher::run(&state, uplink, &options.launch);
+    }
+
+    ensure!(env::var_os("ROOTLESSKIT_STATE_DIR").is_some(), "only `trireme up` runs this command");
     prepare_files(&options.directory)?;
     let state = StateDir::existing(&options.directory).context("the state directory is gone")?;
     rootless::mark(options.limits_warning.as_deref())?;
     symlink(state.root().join("libexec/trireme-agent"), Path::new(rootless::DIRECTORY).join("runc"))?;
+    link_host_files(&host_files::directory(&state))?;
+
     // A plan from before these namespaces must not start anything.
     state.processes().dismiss_agent()?;
     trireme_machine::runtime()?.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
-        fs::write(scratch.join(READY_FILE), "")?;
+        fs::write(super::scratch(&state).join(READY_FILE), "")?;
         tokio::select! {
             _ = terminate.recv() => {}
             () = keep_agent_running(&state) => {}
-            () = publish::run(&state, &scratch) => {}
+            () = publish::run(&state) => {}
+            () = host_access::run(&state, uplink) => {}
         }
         anyhow::Ok(())
     })?;
@@ -85,6 +107,18 @@ fn prepare_files(state_dir: &Path) -> anyhow::Result<()> {
         fs::remove_file(link).with_context(|| link.display().to_string())?;
     }
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SHARED, none).context("cannot share mounts with Pods")
+}
+
+/// RootlessKit's own files lack the search domains, and do not follow the host's.
+fn link_host_files(directory: &Path) -> anyhow::Result<()> {
+    for name in host_files::ETC_FILES {
+        let link = Path::new("/etc").join(name);
+        // RootlessKit 2 mounts them, and earlier releases write them.
+        let _not_mounted = umount2(&link, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+        let replaced = fs::remove_file(&link).and_then(|()| symlink(directory.join(name), &link));
+        replaced.with_context(|| link.display().to_string())?;
+    }
+    symlink(directory, rootless::HOST_DIRECTORY).context(rootless::HOST_DIRECTORY)
 }
 
 async fn keep_agent_running(state: &StateDir) {

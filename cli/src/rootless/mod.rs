@@ -7,21 +7,28 @@
 //! | `api` | the client of RootlessKit's REST API |
 //! | `checks` | what the host must provide, and the remedies |
 //! | `holder` | the first process inside, which prepares the namespaces and keeps the agent running |
+//! | `host_access`, `tunnel` | the host's servers that the cluster reaches |
+//! | `launcher`, `host_files` | RootlessKit's parent, which stays outside, and what it records of the host's network |
 //! | `ports`, `publish` | the ports that the host reaches on its loopback interface |
 //! | `runc` | adapts a container's configuration to the namespaces |
 
 mod api;
 pub(crate) mod checks;
 pub(crate) mod holder;
+mod host_access;
+mod host_files;
+mod launcher;
 pub(crate) mod ports;
-mod publish;
+pub(crate) mod publish;
 pub(crate) mod runc;
+mod tunnel;
 
 use std::{
     env,
     ffi::OsStr,
     fs::{self, File},
-    os::unix::{fs::symlink, process::ExitStatusExt as _},
+    net::Ipv4Addr,
+    os::unix::{fs::DirBuilderExt as _, process::ExitStatusExt as _},
     path::{Path, PathBuf},
     process::{Command, ExitStatus},
     time::{Duration, Instant},
@@ -34,11 +41,15 @@ use trireme_machine::{
     host::{self, rootless::is_inside},
     multicall,
     process::{POLL_INTERVAL, Processes, environment},
-    removal::{self, Record, Scratch},
+    removal::{self, Record},
     state::{self, StateDir},
 };
 
 const LAUNCHER: &str = "rootlesskit";
+/// RootlessKit's directory, beside the launcher's log. The path of a socket has only 108 bytes, so RootlessKit gets one that
+/// leads through its working directory.
+const SCRATCH: &str = "scratch";
+const PID_FILE: &str = "child_pid";
 /// The holder creates it in RootlessKit's directory.
 const READY_FILE: &str = "ready";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,21 +86,26 @@ impl Namespaces {
         Self::open(&state).map(|namespaces| holder_pid(&state).map(|_| namespaces))
     }
 
-    /// Whether they exist, and were created for the state directory's present path.
+    /// Whether they exist, can forward ports, and were created for the state directory's present path.
     pub(crate) fn are_current(&self) -> anyhow::Result<bool> {
-        Ok(holder_pid(&self.state).is_some() && self.launcher.former_roots()?.is_empty())
+        let can_forward = api::Api::of(&self.state).is_listening();
+        Ok(holder_pid(&self.state).is_some() && can_forward && self.launcher.former_roots()?.is_empty())
     }
 
-    /// Creates them, in a cgroup of their own unless there is a `limits_warning`.
-    pub(crate) fn create(&self, limits_warning: Option<&str>) -> anyhow::Result<()> {
-        // RootlessKit has sockets there, so the path must be short.
-        let scratch = Scratch::new_in(&env::temp_dir(), &self.scratch_prefix())?;
-        symlink(scratch.path(), self.scratch_link())?;
-        self.launcher.start(&launcher(&self.state, scratch.path(), limits_warning)?)?;
+    /// Creates them, in a cgroup of their own unless there is a `limits_warning`. `uplink` is the first address of their /24.
+    pub(crate) fn create(&self, uplink: Ipv4Addr, limits_warning: Option<&str>) -> anyhow::Result<()> {
+        let scratch = scratch(&self.state);
+        let mut private = fs::DirBuilder::new();
+        private.recursive(true).mode(0o700).create(&scratch).with_context(|| scratch.display().to_string())?;
+        // RootlessKit leaves its files if it is killed, and removes them only once it runs again.
+        for stale in [READY_FILE, PID_FILE] {
+            state::if_exists(&scratch.join(stale), fs::remove_file)?;
+        }
+        self.launcher.start(&launcher(&self.state, uplink, limits_warning)?)?;
 
         let started = Instant::now();
         let pid = loop {
-            if let Some(pid) = ready_holder(scratch.path())? {
+            if let Some(pid) = ready_holder(&scratch)? {
                 break pid;
             }
 
@@ -98,8 +114,6 @@ impl Namespaces {
             std::thread::sleep(POLL_INTERVAL);
         };
 
-        // RootlessKit uses the directory for as long as it runs.
-        scratch.keep();
         state::write_atomically(&pid_file(&self.state), pid.to_string().as_bytes())
     }
 
@@ -134,20 +148,13 @@ impl Namespaces {
         state::if_exists(&pid_file(&self.state), fs::remove_file)?;
         self.launcher.stop(&[LAUNCHER.to_owned()])?;
         self.launcher.stop_orphans()?;
-        // RootlessKit leaves its directory if it is killed.
-        let scratch = fs::read_link(self.scratch_link()).ok();
-        if let Some(record) = scratch.and_then(|scratch| Record::rootlesskit(&self.state, &scratch)) {
+
+        // Release 0.1.4 linked to a temporary directory, which RootlessKit leaves if it is killed.
+        let link = self.launcher.directory().join(SCRATCH);
+        if let Some(record) = fs::read_link(&link).ok().and_then(|target| Record::rootlesskit(&self.state, &target)) {
             let _removed_by_rootlesskit = removal::remove_or_warn(&record);
         }
-        state::if_exists(&self.scratch_link(), fs::remove_file).map(drop)
-    }
-
-    fn scratch_prefix(&self) -> String {
-        format!("trireme-rootless-{}-", self.state.id())
-    }
-
-    fn scratch_link(&self) -> PathBuf {
-        self.launcher.directory().join("scratch")
+        state::if_exists(&link, fs::remove_file).map(drop)
     }
 }
 
@@ -206,7 +213,8 @@ pub(crate) fn published(state: &StateDir) -> Vec<ports::Published> {
 /// What the cluster lacks, if this process is in the namespaces.
 pub(crate) fn warnings(state: &StateDir) -> Vec<String> {
     let ports = published(state);
-    host::rootless::limits_warning().into_iter().chain(ports.iter().filter_map(ports::Published::warning)).collect()
+    let general = [host::rootless::limits_warning(), host_access::warning()];
+    general.into_iter().flatten().chain(ports.iter().filter_map(ports::Published::warning)).collect()
 }
 
 /// Prepares a program to run with access to the files of the user's subordinate IDs.
@@ -225,7 +233,7 @@ fn ready_holder(scratch: &Path) -> anyhow::Result<Option<u32>> {
     }
 
     // The file is empty between its creation and the write.
-    let text = state::if_exists(&scratch.join("child_pid"), fs::read_to_string)?;
+    let text = state::if_exists(&scratch.join(PID_FILE), fs::read_to_string)?;
     Ok(text.and_then(|text| text.trim().parse().ok()))
 }
 
@@ -239,7 +247,11 @@ fn pid_file(state: &StateDir) -> PathBuf {
     state.rootless_processes().directory().join("holder.pid")
 }
 
-fn launcher(state: &StateDir, scratch: &Path, limits_warning: Option<&str>) -> anyhow::Result<Process> {
+fn scratch(state: &StateDir) -> PathBuf {
+    state.rootless_processes().root().join(SCRATCH)
+}
+
+fn launcher(state: &StateDir, uplink: Ipv4Addr, limits_warning: Option<&str>) -> anyhow::Result<Process> {
     let text = |path: &Path| path.to_str().map(str::to_owned).with_context(|| format!("{path:?} is not UTF-8"));
     let find = |name: &str| binaries::find(name).with_context(|| binaries::not_installed_message(name));
     let mut words = Vec::new();
@@ -249,7 +261,17 @@ fn launcher(state: &StateDir, scratch: &Path, limits_warning: Option<&str>) -> a
         words.extend(scope.split(' ').map(str::to_owned));
         words.push(format!("--description=Trireme cluster {}", state.id()));
     }
-    words.extend([text(&find(LAUNCHER)?)?, format!("--state-dir={}", text(scratch)?)]);
+
+    // The launcher runs RootlessKit, which runs the holder.
+    let own_command = [
+        text(&multicall::current_binary()?)?,
+        "rootless".to_owned(),
+        text(state.root())?,
+        format!("--uplink={uplink}"),
+    ];
+    words.extend(own_command.clone());
+    words.extend(["--".to_owned(), text(&find(LAUNCHER)?)?]);
+    words.extend([format!("--state-dir=/proc/self/cwd/{SCRATCH}"), format!("--cidr={uplink}/24")]);
     let options = "--net=slirp4netns --disable-host-loopback --slirp4netns-sandbox=auto --slirp4netns-seccomp=auto \
         --port-driver=builtin --propagation=rslave --pidns --utsns --ipcns";
     words.extend(options.split(' ').map(str::to_owned));
@@ -257,7 +279,7 @@ fn launcher(state: &StateDir, scratch: &Path, limits_warning: Option<&str>) -> a
     if limits_warning.is_none() {
         words.extend(["--cgroupns", "--evacuate-cgroup2=init"].map(str::to_owned));
     }
-    words.extend([text(&multicall::current_binary()?)?, "rootless".to_owned(), text(state.root())?]);
+    words.extend(own_command);
     words.extend(limits_warning.map(|warning| format!("--limits-warning={warning}")));
 
     let arguments = Vec::from_iter(words[1..].iter().map(String::as_str));

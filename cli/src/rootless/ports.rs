@@ -35,6 +35,17 @@ impl Published {
         Forward::new(&self.protocol, self.port, self.target)
     }
 
+    /// Where the host reaches Ingresses, if this is a port of the add-on's controller.
+    pub(crate) fn ingress_note(&self) -> Option<String> {
+        let scheme = match self.name.strip_prefix("load balancer traefik/traefik:")? {
+            _ if self.error.is_some() => return None,
+            "80" => "http",
+            "443" => "https",
+            _ => return None,
+        };
+        Some(format!("Ingresses are at {scheme}://127.0.0.1:{}.", self.port))
+    }
+
     pub(crate) fn warning(&self) -> Option<String> {
         let Self { port, name, error, .. } = self;
         error.as_ref().map(|error| format!("{name} is not published at 127.0.0.1:{port}: {error}"))
@@ -90,6 +101,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_published_ports_of_the_ingress_controller_are_named() {
+        let ports = [80, 443, 9000].map(|port| json!({"port": port, "protocol": "TCP"}));
+        let traefik = json!({
+            "metadata": {"namespace": "traefik", "name": "traefik"}, "spec": {"ipFamilies": ["IPv4"], "ports": ports},
+            "status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.9"}]}},
+        });
+        let notes = |own: &[(&str, u16)]| {
+            let published = plan(own, [10, 0, 0, 1].into(), std::slice::from_ref(&traefik));
+            Vec::from_iter(published.iter().filter_map(Published::ingress_note))
+        };
+        assert_eq!(notes(&[]), ["Ingresses are at http://127.0.0.1:8080.", "Ingresses are at https://127.0.0.1:8443."]);
+        assert_eq!(notes(&[("apiserver", 8443)]), ["Ingresses are at http://127.0.0.1:8080."]);
+    }
 
     #[test]
     fn low_ports_move_up_and_the_oldest_load_balancer_keeps_a_port() {

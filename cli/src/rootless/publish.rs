@@ -1,6 +1,6 @@
-//! Makes RootlessKit forward the ports that `ports` chooses, and records them for `trireme status`.
+//! Makes RootlessKit forward the ports that `ports` chooses, and records and checks them for `trireme status`.
 
-use std::{path::Path, time::Duration};
+use std::{net::Ipv4Addr, path::Path, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -9,12 +9,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trireme_lifecycle::admin::AdminClient;
-use trireme_machine::state::{self, StateDir};
+use trireme_machine::{
+    host::rootless,
+    process::probe,
+    state::{self, StateDir},
+};
 use trireme_machinery::tree;
 
 use super::{
     api::Api,
     ports::{self, Published},
+    tunnel::{self, Request},
 };
 
 const SERVICES: &str = "/api/v1/services";
@@ -30,8 +35,8 @@ struct Publisher<'a> {
     recorded: Option<Vec<Published>>,
 }
 
-/// Never returns. `scratch` is RootlessKit's directory.
-pub(super) async fn run(state: &StateDir, scratch: &Path) {
+/// Never returns.
+pub(super) async fn run(state: &StateDir) {
     let changed = Notify::new();
     let watch = async {
         loop {
@@ -41,7 +46,7 @@ pub(super) async fn run(state: &StateDir, scratch: &Path) {
             sleep(RECONNECT_DELAY).await;
         }
     };
-    let mut publisher = Publisher { state, rootlesskit: Api::new(scratch), services: Vec::new(), recorded: None };
+    let mut publisher = Publisher { state, rootlesskit: Api::of(state), services: Vec::new(), recorded: None };
     let publish = async {
         let mut is_stale = false;
         loop {
@@ -55,6 +60,30 @@ pub(super) async fn run(state: &StateDir, scratch: &Path) {
         }
     };
     tokio::join!(watch, publish);
+}
+
+/// The ports that the host reaches now, if this process is in the namespaces. It fails if forwarding does not work.
+pub(crate) async fn verified(state: &StateDir) -> anyhow::Result<Vec<Published>> {
+    let mut ports = super::published(state);
+    ports.retain(|port| port.error.is_none());
+    // The namespaces of release 0.1.4 have no such link, and no way to check.
+    if ports.is_empty() || !Path::new(rootless::HOST_DIRECTORY).is_symlink() {
+        return Ok(ports);
+    }
+
+    let forwarded = Api::of(state).list().await?;
+    ports.retain(|port| forwarded.iter().any(|active| active.spec == port.forward()));
+
+    // All ports take the same path, and a connection to the others would show up in the user's applications.
+    if let Some(Published { port, .. }) = ports.iter().find(|port| port.name == "apiserver") {
+        let ca = state.pki_dir().join("ca.crt");
+        let direct = timeout(probe::CHECK_TIMEOUT, probe::connect_tls((Ipv4Addr::LOCALHOST, *port).into(), &ca)).await;
+        if matches!(direct, Ok(Ok(_))) {
+            let checked = tunnel::open(&tunnel::socket(state), &Request::CheckApiServer(*port)).await;
+            checked.with_context(|| format!("the host cannot connect to 127.0.0.1:{port}"))?;
+        }
+    }
+    Ok(ports)
 }
 
 impl Publisher<'_> {

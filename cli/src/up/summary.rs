@@ -8,13 +8,14 @@ use trireme_machine::{host::network_owner, shell, state::StateDir};
 
 use super::named;
 use crate::{
-    rootless,
+    rootless::{self, ports::Published},
     ui::{state_dir, sudo, terminal},
     version,
 };
 
 const WITHOUT_ROOT: &str = "The cluster runs without root, so the PIDs and endpoints above are those in its namespaces.\n\
-    Node ports and load balancers are on 127.0.0.1, and `status` lists them.";
+    The host has no route to the addresses that kubectl shows for Services and Ingresses.\n\
+    Node ports and load balancers are on 127.0.0.1 instead, and `status` lists them.";
 const SIMULATED: &str = "The nodes are simulated: Pods become Ready, but no container runs and no Service answers.";
 const WITHOUT_CONSOLE: &str = "This build has no web console, because it could not download the npm packages. Build again \
     with network access, or with a mirror in NPM_CONFIG_REGISTRY.";
@@ -45,6 +46,7 @@ pub(super) fn print(startup: &Startup, elapsed: Duration) -> anyhow::Result<()> 
         lines.push(format!("The API server is at {server}."));
     }
     lines.extend((!network_summary.is_empty()).then_some(network_summary));
+    lines.extend(rootless::published(state).iter().filter_map(Published::ingress_note));
     if !version::has_console() && startup.selection.has("console") {
         lines.push(WITHOUT_CONSOLE.to_owned());
     }

@@ -57,9 +57,14 @@ pub(crate) fn start(
     let namespaces = Namespaces::open(&state)?;
     let lock = lock::acquire(state.root())?;
     if !namespaces.are_current()? {
+        if rootless::is_running(&state)? {
+            eprintln!(
+                "note: restarting the cluster, because it was moved, upgraded, or has lost RootlessKit's sockets"
+            );
+        }
         namespaces.end()?;
         converge::reserve_host_ports(&state, spec, names::of(state.root()).is_none())?;
-        namespaces.create(limits_warning.as_deref())?;
+        namespaces.create(converge::choose_uplink(spec)?, limits_warning.as_deref())?;
         if let Some(note) = checks::logout_note().filter(|_| limits_warning.is_none() && !is_foreground) {
             eprintln!("note: {note}");
         }

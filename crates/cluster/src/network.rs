@@ -3,6 +3,7 @@
 use std::{
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    num::NonZeroU16,
     ops::RangeInclusive,
     str::FromStr,
 };
@@ -54,6 +55,9 @@ pub struct Network {
     /// machines reach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer_pool: Option<AddressRange>,
+    /// TCP ports of the host's loopback interface that Pods reach at `host.trireme.internal`, and nodes at `localhost`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub loopback_ports: Vec<NonZeroU16>,
     /// How the proxies implement Services.
     pub proxy_mode: ProxyMode,
 }
@@ -134,6 +138,15 @@ impl Network {
     pub fn prefers_ipv6(&self) -> bool {
         let ranges = self.pod_cidr.or(self.service_cidr);
         ranges.map_or(self.ip_family == Some(IpFamily::Ipv6), |ranges| ranges.primary.addr().is_ipv6())
+    }
+
+    /// The address of the bridge at which Pods reach its host. Many servers listen only on IPv4, so that comes first.
+    #[must_use]
+    pub fn host_address(&self, bridge: Ipv4Addr) -> IpAddr {
+        match self.pod_cidr.or(self.service_cidr).map(Ranges::family).or(self.ip_family) {
+            Some(IpFamily::Ipv6) => bridge_ipv6(bridge).into(),
+            _ => bridge.into(),
+        }
     }
 
     /// Fills in the ranges, from the existing cluster's or the defaults, and validates them.

@@ -156,11 +156,16 @@ fn gateways(attributes: &[RouteAttribute]) -> impl Iterator<Item = IpAddr> {
 impl Netlink {
     /// The unicast routes of the main table, of both families.
     pub fn routes(&mut self) -> io::Result<Vec<Route>> {
+        let mut routes = self.routes_of_all_tables()?;
+        routes.retain(|route| route.table == RouteHeader::RT_TABLE_MAIN);
+        Ok(routes)
+    }
+
+    /// The unicast routes of every table, of both families.
+    pub fn routes_of_all_tables(&mut self) -> io::Result<Vec<Route>> {
         let payloads = self.dump(RTM_GETROUTE, &RouteMessage::default()).map_err(context("list routes"))?;
         let is_listed = |RouteMessage { header, .. }: &RouteMessage| {
-            header.table == RouteHeader::RT_TABLE_MAIN
-                && header.kind == RouteType::Unicast
-                && !header.flags.contains(RouteFlags::Cloned)
+            header.kind == RouteType::Unicast && !header.flags.contains(RouteFlags::Cloned)
         };
         let messages = payloads.iter().filter_map(|payload| RouteMessage::parse(payload.as_slice()).ok());
         Ok(messages.filter(is_listed).filter_map(Route::parse).collect())

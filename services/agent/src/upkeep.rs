@@ -1,8 +1,9 @@
-//! Restores the machine's firewall rules and images when they have been removed.
+//! Restores the machine's firewall rules and images when they have been removed, and follows the host's resolvers.
 
 use std::time::Duration;
 
 use trireme_machine::{
+    host::resolver,
     state::{StateDir, lock},
     upkeep::Upkeep,
 };
@@ -21,6 +22,10 @@ pub(crate) async fn run(state: StateDir) {
 }
 
 fn restore(mut upkeep: Upkeep, state: &StateDir) -> Upkeep {
+    if let Err(error) = resolver::refresh_pod_resolv_conf(state) {
+        tracing::warn!(error = format!("{error:#}"), "failed to update the Pods' resolv.conf");
+    }
+
     for loss in upkeep.check(state) {
         // A command that holds the lock is setting the machine up, or tearing it down.
         let Ok(Some(_lock)) = lock::try_acquire(state.root()) else { break };

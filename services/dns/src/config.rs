@@ -53,6 +53,12 @@ pub struct Args {
     /// Comma-separated upstream resolvers; overrides --resolv-conf.
     #[arg(long, value_name = "IP[:PORT]", value_delimiter = ',', value_parser = parse_upstream)]
     pub(crate) upstream: Vec<SocketAddr>,
+    /// File in the format of /etc/hosts, whose names are served instead of forwarded. Loopback addresses are skipped.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) hosts_file: Option<PathBuf>,
+    /// Address of the name host.trireme.internal.
+    #[arg(long, value_name = "IP")]
+    pub(crate) host_address: Option<IpAddr>,
     /// TTL of records, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=3600))]
     pub(crate) ttl: u32,

@@ -1,14 +1,15 @@
 //! Forwards external names to upstream resolvers.
 //!
 //! They come from a flag, or from a resolv.conf that is reloaded when it changes. `hickory-resolver` queries them over
-//! UDP, retries truncated responses over TCP, fails over, and caches by TTL.
+//! UDP, retries truncated responses over TCP, and caches by TTL. They are tried in their order, as the C library does,
+//! because a VPN's resolver knows names that the next one denies.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use hickory_resolver::TokioResolver;
@@ -19,9 +20,12 @@ use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::sync::Semaphore;
 
 pub use crate::compat::forward::*;
+use crate::hosts::Hosts;
 
 /// A Pod's resolver gives up after five seconds, so the next upstream must be tried before then.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an upstream that has not responded is tried last.
+const DEMOTION: Duration = Duration::from_secs(10);
 /// The maximum number of forwarded queries in flight; further ones are refused immediately.
 const MAX_IN_FLIGHT: usize = 1000;
 /// The cache's capacity in responses.
@@ -61,9 +65,17 @@ pub struct Forwarder {
     upstreams: Upstreams,
     /// This server's own addresses; forwarding to them would loop.
     own_addresses: Vec<SocketAddr>,
-    /// `None` if there are no upstreams.
-    resolver: ArcSwapOption<TokioResolver>,
+    servers: ArcSwap<Vec<Upstream>>,
+    hosts: Hosts,
     permits: Semaphore,
+}
+
+/// One upstream resolver.
+#[derive(Debug)]
+struct Upstream {
+    resolver: TokioResolver,
+    /// When it last failed to respond.
+    last_failure: ArcSwapOption<Instant>,
 }
 
 impl Forwarder {
@@ -71,12 +83,26 @@ impl Forwarder {
     /// them.
     #[must_use]
     pub fn new(upstreams: Upstreams, own_addresses: Vec<SocketAddr>) -> Self {
-        let forwarder =
-            Self { upstreams, own_addresses, resolver: ArcSwapOption::empty(), permits: Semaphore::new(MAX_IN_FLIGHT) };
+        let forwarder = Self {
+            upstreams,
+            own_addresses,
+            servers: ArcSwap::default(),
+            hosts: Hosts::default(),
+            permits: Semaphore::new(MAX_IN_FLIGHT),
+        };
         if let Upstreams::Named(addresses) = &forwarder.upstreams {
             forwarder.set_upstreams(addresses.iter().map(name_server).collect());
         }
         forwarder
+    }
+
+    /// Serves these names itself.
+    pub(crate) fn with_hosts(self, hosts: Hosts) -> Self {
+        Self { hosts, ..self }
+    }
+
+    pub(crate) fn hosts(&self) -> &Hosts {
+        &self.hosts
     }
 
     /// Reloads the resolv.conf when it changes, if one is configured.
@@ -106,41 +132,84 @@ impl Forwarder {
                 .iter()
                 .any(|connection| self.own_addresses.contains(&SocketAddr::new(server.ip, connection.port)))
         });
-        let resolver = match servers.is_empty() {
+        let upstreams: Result<Vec<_>, _> = match servers.is_empty() {
             true => Err("no resolver other than this server is configured".to_owned()),
-            false => build_resolver(&servers).map_err(|error| error.to_string()),
+            false => {
+                servers.into_iter().map(|server| Upstream::new(server).map_err(|error| error.to_string())).collect()
+            }
         };
-        match &resolver {
-            Ok(_) => tracing::info!(count = servers.len(), "using upstream resolvers"),
+        match &upstreams {
+            Ok(upstreams) => tracing::info!(count = upstreams.len(), "using upstream resolvers"),
             Err(error) => tracing::warn!(error, "no upstream resolvers; only cluster names resolve"),
         }
-        self.resolver.store(resolver.ok().map(Arc::new));
+        self.servers.store(Arc::new(upstreams.unwrap_or_default()));
     }
 
     /// Forwards a query.
     pub async fn lookup(&self, name: &Name, kind: RecordType) -> Response {
-        let Some(resolver) = self.resolver.load_full() else { return Response::failed(ResponseCode::ServFail) };
+        let mut name = name.clone();
+        name.set_fqdn(true);
+        if let Some(response) = self.hosts.answer(&name, kind) {
+            return response;
+        }
+
         let Ok(_permit) = self.permits.try_acquire() else {
             metrics::counter!("coredns_forward_max_concurrent_rejects_total").increment(1);
             return Response::failed(ResponseCode::Refused);
         };
-        let mut name = name.clone();
-        name.set_fqdn(true);
-        match resolver.lookup(name, kind).await {
-            Ok(found) => Response {
+        let servers = self.servers.load_full();
+        let (demoted, preferred): (Vec<_>, Vec<_>) = servers.iter().partition(|server| server.is_demoted());
+
+        let mut response = Response::failed(ResponseCode::ServFail);
+        for (index, server) in [preferred, demoted].concat().into_iter().enumerate() {
+            // The last one has time to repeat a lost query.
+            let limit = if index + 1 < servers.len() { TIMEOUT } else { TIMEOUT * 2 };
+            match tokio::time::timeout(limit, server.lookup(&name, kind)).await {
+                Ok(Some(found)) if matches!(found.code, ResponseCode::NoError | ResponseCode::NXDomain) => {
+                    return found;
+                }
+                Ok(Some(refusal)) => response = refusal,
+                Ok(None) | Err(_) => server.last_failure.store(Some(Arc::new(Instant::now()))),
+            }
+        }
+        response
+    }
+}
+
+impl Upstream {
+    fn new(server: NameServerConfig) -> Result<Self, NetError> {
+        let config = ResolverConfig::from_name_servers(vec![server]);
+        let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let options = builder.options_mut();
+        options.timeout = TIMEOUT;
+        options.attempts = 1;
+        options.cache_size = CACHE_CAPACITY;
+        // Only `--hosts-file` passes this host's entries on, without those for its loopback interface.
+        options.use_hosts_file = ResolveHosts::Never;
+        Ok(Self { resolver: builder.build()?, last_failure: ArcSwapOption::empty() })
+    }
+
+    fn is_demoted(&self) -> bool {
+        self.last_failure.load().as_ref().is_some_and(|time| time.elapsed() < DEMOTION)
+    }
+
+    /// `None` if it does not respond.
+    async fn lookup(&self, name: &Name, kind: RecordType) -> Option<Response> {
+        match self.resolver.lookup(name.clone(), kind).await {
+            Ok(found) => Some(Response {
                 code: found.message().metadata.response_code,
                 records: found.answers().to_vec(),
                 authority: Vec::new(),
-            },
-            Err(NetError::Dns(DnsError::NoRecordsFound(no_records))) => Response {
+            }),
+            Err(NetError::Dns(DnsError::NoRecordsFound(no_records))) => Some(Response {
                 code: no_records.response_code,
                 records: Vec::new(),
                 authority: no_records.soa.map(|soa| soa.into_record_of_rdata()).into_iter().collect(),
-            },
-            Err(NetError::Dns(DnsError::ResponseCode(code))) => Response::failed(code),
+            }),
+            Err(NetError::Dns(DnsError::ResponseCode(code))) => Some(Response::failed(code)),
             Err(error) => {
-                tracing::debug!(%error, "upstream resolvers did not respond");
-                Response::failed(ResponseCode::ServFail)
+                tracing::debug!(%error, "an upstream resolver did not respond");
+                None
             }
         }
     }
@@ -150,16 +219,4 @@ fn name_server(address: &SocketAddr) -> NameServerConfig {
     let mut server = NameServerConfig::udp_and_tcp(address.ip());
     server.connections.iter_mut().for_each(|connection| connection.port = address.port());
     server
-}
-
-fn build_resolver(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
-    let config = ResolverConfig::from_name_servers(servers.to_vec());
-    let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-    let options = builder.options_mut();
-    options.timeout = TIMEOUT;
-    options.attempts = 1;
-    options.cache_size = CACHE_CAPACITY;
-    // The client has read its own hosts file, and must not get this host's entries.
-    options.use_hosts_file = ResolveHosts::Never;
-    builder.build()
 }

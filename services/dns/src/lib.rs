@@ -17,6 +17,7 @@ mod config;
 mod entry;
 mod error;
 pub mod forward;
+mod hosts;
 mod peers;
 pub mod register;
 mod run;

@@ -12,6 +12,7 @@ use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 
 use crate::forward::Forwarder;
+use crate::hosts::Hosts;
 use crate::register::{Instance, ROLE, Registrar, slice_name};
 use crate::server::DnsHandler;
 use crate::view::Informers;
@@ -38,7 +39,10 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let writer = ZoneWriter::start(&informers.slices, &tasks);
 
     let address = SocketAddr::new(args.bind_address, args.port);
-    let forwarder = Arc::new(Forwarder::new(args.upstreams(), own_addresses(&args, address)));
+    let hosts = Hosts::new(args.hosts_file.clone(), args.host_address);
+    let forwarder = Arc::new(Forwarder::new(args.upstreams(), own_addresses(&args, address)).with_hosts(hosts));
+    let reloader = forwarder.clone();
+    tasks.spawn("hosts file", async move { reloader.hosts().watch().await });
     let reloader = forwarder.clone();
     context.tasks.spawn_until_shutdown(
         "resolv.conf",

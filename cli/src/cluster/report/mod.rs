@@ -21,6 +21,7 @@ use trireme_inspect::{
 use trireme_lifecycle::{
     admin::{self, AdminClient},
     backup::schedule::{Scheduler, Summary},
+    converge,
     membership::health::ControlPlane,
     rotation, specification,
 };
@@ -156,7 +157,11 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     let agent = processes.status().unwrap_or_default();
     report.problems.extend(agent.problems);
     report.warnings.extend(agent.warnings.into_iter().chain(rootless::warnings(state)));
-    report.published = rootless::published(state).into_iter().filter(|port| port.error.is_none()).collect();
+    report.warnings.extend(converge::route_warnings(state).unwrap_or_default());
+    match rootless::publish::verified(state).await {
+        Ok(published) => report.published = published,
+        Err(error) => report.problems.push(format!("no port is published: {error:#}; run `trireme down` and `up`")),
+    }
     let addresses = processes.plan().and_then(|plan| virtual_addresses::check_addresses(&plan.agent).ok());
     report.warnings.extend(addresses.unwrap_or_default());
     report.backup = Scheduler::load(state.clone()).summary(jiff::Timestamp::now()).ok().flatten();

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use trireme_cluster::Spec;
 
 /// The options that are fields of the specification, with the path of each field.
-const FIELDS: [(&str, &[&str]); 27] = [
+const FIELDS: [(&str, &[&str]); 28] = [
     ("zone", &["zone"]),
     ("nodes", &["nodes"]),
     ("simulated_nodes", &["simulatedNodes"]),
@@ -17,6 +17,7 @@ const FIELDS: [(&str, &[&str]); 27] = [
     ("otlp", &["otlp"]),
     ("ip_family", &["network", "ipFamily"]),
     ("proxy_mode", &["network", "proxyMode"]),
+    ("loopback_ports", &["network", "loopbackPorts"]),
     ("set", &["set"]),
     ("no_default_storage_class", &["defaultStorageClass"]),
     ("no_metrics_server", &["metricsServer"]),

@@ -231,6 +231,14 @@ pub(super) fn dns(b: &mut Builder<'_>) -> anyhow::Result<ReadinessCheck> {
     if b.machine.control_plane().is_some_and(|host| host.member.is_some()) {
         b.flags(&["--probe-peers"]);
     }
+    // With several machines, each server would give another response.
+    if let Some(host) = b.machine.control_plane().filter(|host| host.member.is_none()) {
+        b.flag("hosts-file", "/etc/hosts");
+        // Without root the bridge is not the host's, and that file has the name.
+        if !b.machine.is_rootless {
+            b.flag("host-address", b.spec.network.host_address(host.bridge_address));
+        }
+    }
     b.health("dns-health")
 }
 

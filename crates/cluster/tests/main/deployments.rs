@@ -6,7 +6,7 @@ use crate::machines::{host, spec};
 
 const COMPOSE_FILE: &str = include_str!("../../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths, memory limits, and what needs the host's agent.
-const CONTAINER_SPECIFIC: [&str; 32] = [
+const CONTAINER_SPECIFIC: [&str; 34] = [
     "--advertise-address",
     "--advertise-client-urls",
     "--agent-socket",
@@ -17,7 +17,9 @@ const CONTAINER_SPECIFIC: [&str; 32] = [
     "--database-url",
     "--etcd-servers",
     "--health-bind-address",
+    "--host-address",
     "--hostname-override",
+    "--hosts-file",
     "--initial-advertise-peer-urls",
     "--initial-cluster",
     "--initial-cluster-token",

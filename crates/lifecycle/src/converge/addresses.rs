@@ -10,12 +10,15 @@ use trireme_machine::host;
 
 /// `stored` is the machine's specification, if it has one.
 pub(super) fn check(spec: &Spec, stored: Option<&Spec>) -> anyhow::Result<()> {
-    check_against(spec, stored, &host::lan_networks())?.iter().for_each(trireme_machine::notices::warn);
+    check_against(spec, stored, &host::lan_networks())?;
+    if stored.is_none() && spec.nodes > 0 {
+        super::routes::report_avoided(&spec.network)?;
+    }
     Ok(())
 }
 
-/// Returns the warnings. Each of `lans` is an interface's name, and its address with the prefix length.
-fn check_against(spec: &Spec, stored: Option<&Spec>, lans: &[(String, IpNet)]) -> anyhow::Result<Vec<String>> {
+/// Each of `lans` is an interface's name, and its address with the prefix length.
+fn check_against(spec: &Spec, stored: Option<&Spec>, lans: &[(String, IpNet)]) -> anyhow::Result<()> {
     if let Some(address) = spec.api.address.filter(|address| stored.and_then(|it| it.api.address) != Some(*address)) {
         let is_special =
             address.is_broadcast() || address.is_unspecified() || address.is_multicast() || address.is_loopback();
@@ -30,10 +33,9 @@ fn check_against(spec: &Spec, stored: Option<&Spec>, lans: &[(String, IpNet)]) -
     }
     let ranges = spec.network.ranges()?;
     let previous = stored.map(|stored| stored.network.ranges()).transpose()?;
-    let mut warnings = Vec::new();
     // Without nodes, nothing routes the ranges.
     if spec.nodes == 0 || previous == Some(ranges) {
-        return Ok(warnings);
+        return Ok(());
     }
     let defaults = Spec::parse("{version: 1, network: {ipFamily: dual}}")?.network.ranges()?;
     for ((field, ranges), defaults) in ["podCIDR", "serviceCIDR"].into_iter().zip(ranges).zip(defaults) {
@@ -43,12 +45,12 @@ fn check_against(spec: &Spec, stored: Option<&Spec>, lans: &[(String, IpNet)]) -
                 "network.{field}: {range} overlaps {}, this host's network on {interface}; choose another range",
                 lan.trunc()
             );
-            // A host that is itself a Pod of another cluster often has an address of the default range.
+            // A host that is itself a Pod of another cluster often has an address of the default range, and gets
+            // only the warning about its route.
             ensure!(defaults.iter().any(|default| default == range), conflict);
-            warnings.push(conflict);
         }
     }
-    Ok(warnings)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -72,11 +74,14 @@ mod tests {
             let spec = spec(fields);
             let error = check_against(&spec, None, &lans).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
-            assert_eq!(check_against(&spec, Some(&spec), &lans).unwrap(), [""; 0], "{fields}");
+            check_against(&spec, Some(&spec), &lans).expect(fields);
         }
-        let warnings = |fields| check_against(&spec(fields), None, &lans).unwrap().len();
-        assert_eq!(warnings("api: {address: 192.168.1.254}, network: {podCIDR: 172.20.0.0/16}"), 0);
-        assert_eq!(warnings("nodes: 0, network: {podCIDR: 192.168.0.0/16}"), 0);
-        assert_eq!(warnings(""), 1);
+        for fields in [
+            "api: {address: 192.168.1.254}, network: {podCIDR: 172.20.0.0/16}",
+            "nodes: 0, network: {podCIDR: 192.168.0.0/16}",
+            "",
+        ] {
+            check_against(&spec(fields), None, &lans).expect(fields);
+        }
     }
 }

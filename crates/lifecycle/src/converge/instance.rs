@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, net::Ipv4Addr, path::Path};
 
 use anyhow::{Context as _, bail, ensure};
-use ipnet::IpNet;
 use trireme_cluster::Spec;
 use trireme_machine::{
     host::{self, network_owner},
     state::{LocalCluster, PooledNode, StateDir},
 };
+
+use super::routes::{conflict, subnet};
 
 /// The stored cluster, updated from the specification. `owner_file` names the cluster that uses the host's network.
 pub(super) fn update(
@@ -79,18 +80,21 @@ pub fn restored_cluster(
     Ok(cluster)
 }
 
-/// A /24 of 10.200.0.0/13 that no interface, Pod or Service uses: `preferred`, else the next one from a start that the ID selects.
+/// A /24 that no interface, Pod or Service uses: `preferred`, else the next one of 10.200.0.0/13 from a start that the ID
+/// selects. If the host has routes to all of those, one of 198.19.0.0/16 comes first.
 fn find_free_network(id: &str, spec: &Spec, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
-    let host_addresses = host::addresses().unwrap_or_default();
+    let (host_addresses, host_routes) = (host::addresses().unwrap_or_default(), host::routes::list());
     let start = u32::from_str_radix(id, 16).unwrap_or_default();
-    let candidates = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
+    let usual = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
+    let spare = (0..256).map(|offset| (start + offset).to_be_bytes()).map(|[.., c]| [198, 19, c]);
+    let unrouted = usual.clone().chain(spare).filter(|network| conflict(subnet(*network), &host_routes).is_none());
+
     let ranges = spec.network.ranges()?;
-    let is_free = |&[a, b, c]: &[u8; 3]| {
-        let candidate = IpNet::new_assert([a, b, c, 0].into(), 24);
+    let free = preferred.into_iter().chain(unrouted).chain(usual).find(|network| {
+        let candidate = subnet(*network);
         !host_addresses.iter().any(|own| candidate.contains(&own.network.addr()))
             && !ranges.iter().any(|ranges| ranges.overlaps(candidate))
-    };
-    let free = preferred.into_iter().chain(candidates).find(is_free);
+    });
     free.context("the nodes need a /24 of 10.200.0.0/13 that neither this host nor the Pod and Service ranges use")
 }
 
@@ -98,8 +102,8 @@ fn find_free_network(id: &str, spec: &Spec, preferred: Option<[u8; 3]>) -> anyho
 pub fn network_of(addresses: impl Iterator<Item = Ipv4Addr>) -> Option<[u8; 3]> {
     let mut counts = BTreeMap::new();
     for address in addresses {
-        if let [10, b @ 200..=207, c, 129..=254] = address.octets() {
-            *counts.entry([10, b, c]).or_insert(0_usize) += 1;
+        if let [a @ 10, b @ 200..=207, c, 129..=254] | [a @ 198, b @ 19, c, 129..=254] = address.octets() {
+            *counts.entry([a, b, c]).or_insert(0_usize) += 1;
         }
     }
     counts.into_iter().max_by_key(|(_, count)| *count).map(|(network, _)| network)
@@ -118,7 +122,7 @@ mod tests {
     fn the_bridge_avoids_the_clusters_ranges() {
         let spec = |range: &str| Spec::parse(&format!("version: 1\nnetwork: {{podCIDR: {range}}}")).unwrap();
         assert!(matches!(find_free_network("000000", &spec("10.200.0.0/16"), None).unwrap(), [10, 201, _]));
-        find_free_network("000000", &spec("10.192.0.0/10"), None).unwrap_err();
+        assert!(matches!(find_free_network("000000", &spec("10.192.0.0/10"), None).unwrap(), [198, 19, _]));
     }
 
     /// Only one cluster at a time holds it, and only one that has nodes.

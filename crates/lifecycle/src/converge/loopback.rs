@@ -1,15 +1,20 @@
-//! Finds the services on the host's loopback interface that nodes and Pods depend on, for `trireme relay`.
+//! Finds the services on the host's loopback interface that nodes and Pods depend on, for `trireme relay`, and for
+//! the namespaces of a cluster without root.
 
 use std::{
     collections::BTreeSet,
-    env, fs,
+    fs,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
 };
 
-use trireme_cluster::Spec;
+use trireme_cluster::{Spec, spec::bridge_ipv6};
 use trireme_machine::{
-    host::resolver::{host_resolv_conf, loopback_resolvers, parse_loopback, pod_resolv_conf},
+    host::{
+        resolver::{host_resolv_conf, loopback_resolvers, parse_loopback, pod_resolv_conf},
+        rootless,
+    },
+    process::environment,
     state::{self, StateDir},
 };
 
@@ -28,12 +33,29 @@ pub(super) fn relay_flags(spec: &Spec, has_namespaces: bool) -> Vec<String> {
     let mut flags: Vec<String> =
         loopback_resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
     if has_namespaces {
-        let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
-        let services: BTreeSet<_> =
-            dependency_urls(spec).iter().flat_map(|url| loopback_addresses(url, &hosts)).collect();
+        let services = loopback_services(spec, &environment::capture());
         flags.extend(services.iter().map(|address| format!("--tcp={address}")));
     }
     flags
+}
+
+/// The relay's flags for the ports that Pods reach at the bridge. Without root, the bridge is not the host's.
+pub(super) fn expose_flags(spec: &Spec, bridge: Ipv4Addr) -> anyhow::Result<Vec<String>> {
+    let ports = &spec.network.loopback_ports;
+    if ports.is_empty() || rootless::is_inside() {
+        return Ok(Vec::new());
+    }
+
+    let ([pods, _], address) = (spec.network.ranges()?, spec.network.host_address(bridge));
+    let mut flags = vec![format!("--clients={pods}"), format!("--clients={bridge}/24,{}/64", bridge_ipv6(bridge))];
+    flags.extend(ports.iter().map(|port| format!("--expose={}", SocketAddr::new(address, port.get()))));
+    Ok(flags)
+}
+
+/// The loopback addresses that the user has named: in the specification, or in the `environment` of the services.
+pub fn loopback_services(spec: &Spec, environment: &[(String, String)]) -> BTreeSet<SocketAddr> {
+    let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
+    dependency_urls(spec, environment).iter().flat_map(|url| loopback_addresses(url, &hosts)).collect()
 }
 
 /// Writes the kubelets' resolv.conf, unless Pods can use the host's.
@@ -44,9 +66,11 @@ pub(super) fn write_resolv_conf(state: &StateDir, bridge: Ipv4Addr) -> anyhow::R
     Ok(Some(file))
 }
 
-/// The collector, proxies, and the configured registries with their mirrors.
-fn dependency_urls(spec: &Spec) -> Vec<String> {
-    let mut urls: Vec<String> = URL_VARIABLES.iter().filter_map(|name| env::var(name).ok()).collect();
+/// The collector, proxies, the named ports, and the configured registries with their mirrors.
+fn dependency_urls(spec: &Spec, environment: &[(String, String)]) -> Vec<String> {
+    let variables = environment.iter().filter(|(name, _)| URL_VARIABLES.contains(&name.as_str()));
+    let mut urls = Vec::from_iter(variables.map(|(_, url)| url.clone()));
+    urls.extend(spec.network.loopback_ports.iter().map(|port| format!("localhost:{port}")));
     urls.extend(spec.otlp.clone());
     urls.extend(spec.set.iter().filter(|setting| setting.flag == "otlp-endpoint").map(|setting| setting.value.clone()));
     for registry in spec.containerd.registry_directories().iter().flat_map(fs::read_dir).flatten().flatten() {
@@ -59,7 +83,7 @@ fn dependency_urls(spec: &Spec) -> Vec<String> {
 }
 
 /// The loopback addresses of a URL or `HOST[:PORT]`, given the content of /etc/hosts.
-pub(super) fn loopback_addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
+fn loopback_addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
     let Ok(url) = url.parse::<http::Uri>() else { return Vec::new() };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });

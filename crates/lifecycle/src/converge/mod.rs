@@ -2,7 +2,7 @@
 //!
 //! | module | step |
 //! |---|---|
-//! | `selection`, `preflight`, `addresses`, `rootless`, `store_data` | check the input |
+//! | `selection`, `preflight`, `addresses`, `routes`, `rootless`, `store_data` | check the input |
 //! | `relocate`, `instance`, `ports`, `store_identity`, `database` | update the state directory |
 //! | `planning`, `loopback`, `credentials` | plan the processes, and write their files and certificates |
 //! | `startup`, `aggregated_api` | submit the plan, wait until the processes are ready, and import images |
@@ -19,6 +19,7 @@ mod preflight;
 pub mod previous_options;
 mod relocate;
 mod rootless;
+mod routes;
 mod selection;
 mod startup;
 mod store_data;
@@ -40,10 +41,12 @@ use trireme_machine::{
 pub use self::{
     database::Backend,
     instance::{network_of, restored_cluster},
+    loopback::loopback_services,
     planning::PROXY_HEALTH_PORT,
     ports::reserve_host_ports,
     preflight::WITHOUT_NODES,
     rootless::check_rootless,
+    routes::{choose_uplink, resolve_ranges, route_warnings},
     selection::Selection,
     startup::Startup,
     store_data::{data_dir as store_data_dir, had_data},
@@ -106,6 +109,10 @@ impl Target {
             nodes == 0 || spec.simulated_nodes == 0,
             "this cluster has real nodes, so it cannot have simulated ones; run `trireme delete` first, or start \
              another cluster with --name"
+        );
+        ensure!(
+            nodes > 0 || spec.network.loopback_ports.is_empty(),
+            "--loopback-ports needs a node that runs containers"
         );
         let has_node_components = nodes > 0 && selection.is_any_on_node();
         preflight::check(&selection, &spec, has_node_components, existing)?;
@@ -170,6 +177,7 @@ impl Target {
         } else if state.spec()?.is_none() {
             state.write_spec(&spec)?;
         }
+        route_warnings(state)?.iter().for_each(|warning| progress.warn(warning));
         prepare_host(&cluster, &spec.network, progress)?;
         for n in cluster.nodes.keys() {
             relocate::reset_node(state, &planned.plan, *n).with_context(|| format!("failed to reset node-{n}"))?;

@@ -123,6 +123,7 @@ fn control_plane(state: &StateDir, spec: &Spec, cluster: &LocalCluster) -> anyho
     if cluster.joined().is_none() {
         let has_namespaces = cluster.nodes.values().any(|host_network| !host_network);
         host.relay_flags = loopback::relay_flags(spec, has_namespaces);
+        host.relay_flags.extend(loopback::expose_flags(spec, cluster.host_address())?);
         host.relay_flags.extend(spec.registry.filter(|_| has_namespaces).map(|port| format!("--tcp=127.0.0.1:{port}")));
     }
     for service in DATABASE_USERS {

@@ -67,6 +67,7 @@ fn specified_options(spec: &Spec) -> BTreeSet<String> {
         ("--registry-hosts", spec.containerd.registry_hosts.is_some()),
         ("--runtime-handler", spec.containerd.has_runtime_handlers()),
         ("--cgroup-driver", spec.containerd.uses_systemd()),
+        ("--loopback-ports", !spec.network.loopback_ports.is_empty()),
         ("--manifests", spec.manifests.is_some()),
         ("--otlp", spec.otlp.is_some()),
         ("--proxy-mode", spec.network.proxy_mode != ProxyMode::default()),
@@ -129,6 +130,7 @@ mod tests {
         let warned = [
             ("controllers", "controllers: 2"),
             ("network.proxyMode", "network: {proxyMode: iptables}"),
+            ("network.loopbackPorts", "network: {loopbackPorts: [5432]}"),
             ("otlp", "otlp: 'http://127.0.0.1:4317'"),
             ("defaultStorageClass", "defaultStorageClass: false"),
             ("metricsServer", "metricsServer: false"),

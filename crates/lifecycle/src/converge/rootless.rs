@@ -3,17 +3,13 @@
 use anyhow::ensure;
 use trireme_cluster::Spec;
 
-use super::loopback::loopback_addresses;
-
 /// Fails with the names of those settings.
 pub fn check_rootless(spec: &Spec) -> anyhow::Result<()> {
-    let is_on_loopback = |url: &String| !loopback_addresses(url, "").is_empty();
     let settings = [
         ("api.address", spec.api.address.is_some()),
         ("network.loadBalancerPool", spec.network.load_balancer_pool.is_some()),
         ("--cgroup-driver systemd", spec.containerd.uses_systemd()),
         ("--container-runtime-endpoint", spec.components.runtime_socket().is_some()),
-        ("--otlp with a loopback address", spec.otlp.as_ref().is_some_and(is_on_loopback)),
     ];
     let used = Vec::from_iter(settings.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)));
     ensure!(used.is_empty(), "a cluster without root cannot have {}; start a cluster with sudo", used.join(", "));
@@ -32,11 +28,10 @@ mod tests {
             ("network: {loadBalancerPool: 192.0.2.10-192.0.2.20}", "loadBalancerPool"),
             ("containerd: {cgroupDriver: systemd}", "--cgroup-driver"),
             ("components: {containerRuntimeEndpoint: 'unix:///run/crio.sock'}", "--container-runtime-endpoint"),
-            ("otlp: 'http://localhost:4317'", "--otlp"),
         ] {
             let error = check_rootless(&spec(fields)).unwrap_err().to_string();
             assert!(error.contains(name), "{error}");
         }
-        check_rootless(&spec("nodes: 2, registry: 5000, otlp: 'http://192.0.2.1:4317'")).unwrap();
+        check_rootless(&spec("nodes: 2, registry: 5000, otlp: 'http://localhost:4317'")).unwrap();
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn complete(spec: Spec, directory: &Path, existing: Option<&StateDir>
         Some(state) if converge::had_data(state)? => Some(state.spec()?.unwrap_or_default()),
         _ => None,
     };
-    spec.resolve(fixed.as_ref())
+    converge::resolve_ranges(spec, fixed.as_ref())
 }
 
 /// Resolves the specification's relative paths, so that it can be stored.

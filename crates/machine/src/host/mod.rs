@@ -11,6 +11,7 @@ pub mod network_owner;
 pub mod prerequisites;
 pub mod resolver;
 pub mod rootless;
+pub mod routes;
 pub mod sysctls;
 pub mod systemd;
 pub mod virtual_addresses;
@@ -62,11 +63,15 @@ pub fn lan_networks() -> Vec<(String, IpNet)> {
     let links = Netlink::open().and_then(|mut netlink| netlink.links()).unwrap_or_default();
     let lan = |Address { link, network, .. }: Address| {
         let name = &links.iter().find(|other| other.index == link)?.name;
-        let is_internal = ["trireme", "trb-", "cni"].iter().any(|prefix| name.starts_with(prefix));
         // Tunnels and virtual addresses have no subnet.
-        (!is_internal && network.prefix_len() < network.max_prefix_len()).then(|| (name.clone(), network))
+        (!is_internal(name) && network.prefix_len() < network.max_prefix_len()).then(|| (name.clone(), network))
     };
     addresses().unwrap_or_default().into_iter().filter_map(lan).collect()
+}
+
+/// Whether an interface leads to the Pods or nodes of a cluster.
+fn is_internal(interface: &str) -> bool {
+    ["trireme", "trb-", "trx", "cni"].iter().any(|prefix| interface.starts_with(prefix))
 }
 
 /// Whether one of this host's interfaces has the address.

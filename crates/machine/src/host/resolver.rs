@@ -6,6 +6,11 @@ use std::{
     path::PathBuf,
 };
 
+use crate::state::{self, StateDir};
+
+/// Identifies the kubelets' file as Trireme's while it lacks the bridge's address.
+pub(crate) const COPY_MARKER: &str = "# Trireme's copy of /etc/resolv.conf";
+
 /// The file with the upstream name servers, on a host whose /etc/resolv.conf points to systemd-resolved.
 pub fn upstream_conf() -> Option<PathBuf> {
     let file = PathBuf::from("/run/systemd/resolve/resolv.conf");
@@ -47,6 +52,25 @@ pub fn pod_resolv_conf(host_conf: &str, bridge: Ipv4Addr) -> Option<String> {
     let mut lines: Vec<&str> = host_conf.lines().filter(|line| !is_loopback(line)).collect();
     lines.insert(host_conf.lines().position(|line| is_loopback(&line)).unwrap_or_default(), &relay);
     Some(lines.join("\n") + "\n")
+}
+
+/// Updates the kubelets' copy of the host's configuration, if they have one. A VPN adds its search domains at any time.
+pub fn refresh_pod_resolv_conf(state: &StateDir) -> anyhow::Result<()> {
+    let file = state.root().join("resolv.conf");
+    let (Ok(current), Some(cluster)) = (fs::read(&file), state.cluster()?) else { return Ok(()) };
+    let host_conf = host_resolv_conf();
+    let wanted =
+        pod_resolv_conf(&host_conf, cluster.host_address()).unwrap_or_else(|| format!("{COPY_MARKER}\n{host_conf}"));
+    if current == wanted.as_bytes() {
+        return Ok(());
+    }
+
+    // Otherwise the file may be the user's.
+    let (plan, flag) = (state.processes().plan().unwrap_or_default(), format!("--resolv-conf={}", file.display()));
+    if plan.processes.iter().any(|process| process.arguments.contains(&flag)) {
+        state::write_atomically(&file, wanted.as_bytes())?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use std::{fs, io, path::Path};
 
 /// It exists only in those namespaces. Programs in it come first in the services' PATH.
 pub const DIRECTORY: &str = "/run/trireme/rootless";
+/// A link to the directory in which a process outside keeps the facts about the real host's network current.
+pub const HOST_DIRECTORY: &str = "/run/trireme/rootless/host";
 const WARNING_FILE: &str = "/run/trireme/rootless/warning";
 
 /// Whether this process is in such namespaces.

@@ -10,6 +10,7 @@ use trireme_cluster::COMPONENTS;
 
 use super::record::{Kind, Rule};
 use crate::{
+    host::resolver,
     multicall,
     state::{self, LocalCluster, StateDir, gitignore, supplied},
 };
@@ -105,7 +106,8 @@ fn node_names(cluster: Option<&LocalCluster>) -> String {
 
 fn has_own_resolv_conf(state: &StateDir, cluster: &LocalCluster) -> bool {
     let relay = format!("nameserver {}", cluster.host_address());
-    fs::read_to_string(state.root().join("resolv.conf")).is_ok_and(|text| text.lines().any(|line| line == relay))
+    let text = fs::read_to_string(state.root().join("resolv.conf"));
+    text.is_ok_and(|text| text.lines().any(|line| line == relay || line == resolver::COPY_MARKER))
 }
 
 fn logs(processes: &str) -> Rule {
@@ -120,15 +122,11 @@ fn rootless() -> Vec<Rule> {
     vec![
         directory("logs", [logs("rootlesskit")]),
         file(r"ports\.(json|new)"),
+        tree("scratch"),
         directory("host", [file(r"(resolv\.conf|resolv|hosts|address|routes)(\.new)?")]),
         directory(
             "pids",
-            [
-                pid_files("rootlesskit"),
-                file(r"holder\.(pid|new)|tunnel\.sock"),
-                tree("scratch"),
-                rule("scratch", Kind::Link),
-            ],
+            [pid_files("rootlesskit"), file(r"holder\.(pid|new)|tunnel\.sock"), rule("scratch", Kind::Link)],
         ),
     ]
 }

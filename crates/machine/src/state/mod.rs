@@ -19,7 +19,7 @@
 //! logs/<process>.log
 //! pids/               pid files, and the agent's plan, status and socket
 //! nodes/<node>/       containerd, CNI configuration, kubelet of a node
-//! rootless/           the pid file and the log of the namespaces of a cluster without root
+//! rootless/           the pid file, the log and the sockets of the namespaces of a cluster without root
 //! lock                held by `up` and `down` while they work
 //! ```
 //!

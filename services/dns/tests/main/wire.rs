@@ -190,6 +190,17 @@ async fn external_names_are_forwarded_and_cached() {
     assert_eq!(alias.answers[0].record_type(), RecordType::CNAME);
 }
 
+/// A VPN puts its resolver first, and the next one denies the company's names.
+#[tokio::test]
+async fn a_later_resolver_gets_no_query_while_the_first_responds() {
+    let (first, second) = (Upstream::default(), Upstream::default());
+    let fixture = Fixture::new(vec![first.serve().await, second.serve().await]).await;
+    for n in 0..10 {
+        fixture.query(&format!("{n}.example.com."), RecordType::A).await;
+    }
+    assert_eq!([first, second].map(|upstream| upstream.queries.load(Ordering::SeqCst)), [10, 0]);
+}
+
 #[tokio::test]
 async fn external_names_fail_without_an_upstream() {
     let fixture = Fixture::new(Vec::new()).await;
