@@ -230,7 +230,7 @@ services:
     # `z` relabels the file for SELinux, which `configs` does not.
     volumes: ["./images/balancer/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro,z"]
     # Raise this when that file changes, so that `up` replaces the container.
-    labels: {trireme.dev/config-version: "3"}
+    labels: {trireme.dev/config-version: "4"}
     ports:
       - "127.0.0.1:${TRIREME_API_PORT:-6443}:6443"
       - "127.0.0.1:${TRIREME_NODE_PORTS:-30080-30089}:30080-30089"
@@ -311,6 +311,9 @@ services:
       - --resources-endpoint=https://balancer:6444
       - --cluster-dns=10.96.0.10
       - --cluster-domain=cluster.local
+    # For port 53. Docker sets this by default, but Podman does not.
+    sysctls:
+      net.ipv4.ip_unprivileged_port_start: 0
     volumes: ["pki-dns:/pki:ro"]
     healthcheck:
       <<: *health
@@ -460,7 +463,8 @@ services:
     security_opt: ["no-new-privileges:true"]
     user: "65532:65532"
     command: [postgres, --ssl=on, --ssl-cert-file=/pki/postgres.crt, --ssl-key-file=/pki/postgres.key]
-    tmpfs: ["/tmp:mode=1777", "/run/postgresql:uid=65532,gid=65532"]
+    # Podman rejects the options `uid` and `gid`.
+    tmpfs: ["/tmp:mode=1777", "/run/postgresql:mode=1777"]
     volumes: ["postgres:/var/lib/postgresql/data", "pki-postgres:/pki:ro"]
     depends_on:
       pki:

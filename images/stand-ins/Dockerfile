@@ -27,6 +27,8 @@ RUN mkdir /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/po
     && rm -rf /var/lib/apt/lists/* /usr/lib/*/libLLVM* /usr/lib/*/libz3* /usr/lib/postgresql/15/lib/llvmjit* \
     && useradd --uid 65532 nonroot \
     && install -d -m 1777 /var/lib/postgresql/data
+# As in the official image. An older runc gives a tmpfs the mode of the directory that it covers.
+RUN chmod 3777 /run/postgresql
 ENV PATH=/usr/lib/postgresql/15/bin:$PATH
 COPY postgres.sh /usr/local/bin/docker-entrypoint.sh
 STOPSIGNAL SIGINT
