@@ -499,6 +499,7 @@ services:
       - --kubelet-dir=/var/lib/kubelet
       - --disable=${TRIREME_DISABLE:-}
       - --registry-hosts=/etc/containerd/certs.d
+      - --set=kubelet.docker-config=/etc/docker-login/config.json
       - --set=local-path.default-storage-class=${TRIREME_DEFAULT_STORAGE_CLASS:-true}
       - --set=network.cluster-cidr=${TRIREME_NETWORK:-10.87}.128.0/18
       - --set=proxy.proxy-mode=${TRIREME_PROXY_MODE:-nftables}
@@ -513,6 +514,7 @@ services:
       - /lib/modules:/lib/modules:ro
       - ${TRIREME_REGISTRY_HOSTS:-./images/node/certs.d}:/etc/containerd/certs.d:ro
       - ${TRIREME_CA_CERTIFICATES:-./images/node/ca-certificates}:/usr/local/share/ca-certificates:ro
+      - ${TRIREME_DOCKER_CONFIG:-./images/node/docker}:/etc/docker-login:ro
     # Allows 10 s each for the services, the containers and containerd to stop, and 20 s to tear down the Pods' networks.
     stop_grace_period: 50s
     healthcheck:

@@ -1,6 +1,6 @@
 //! Runs a real image, from a registry or the local Docker Engine, and reaches it from the host.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{fs, path::Path, process::Command, time::Duration};
 
 use anyhow::ensure;
 use trireme_testkit::poll;
@@ -8,7 +8,7 @@ use trireme_tests::trace::{check_no_orphans, check_spans};
 
 use crate::{
     jaeger,
-    registry::{NGINX, Registries},
+    registry::{self, NGINX, Registries},
     stack::{NODES, Stack},
 };
 
@@ -78,6 +78,18 @@ fn mirrors_private_cas_and_pull_secrets_work() -> anyhow::Result<()> {
         ensure!(events.contains("no basic auth credentials"), "{events}");
         Ok(())
     })?;
+
+    // With the nodes' own login, a Pod needs no Secret.
+    let login = registry::config_dir()?.join("docker/config.json");
+    fs::write(&login, r#"{"auths": {"private.test": {"username": "tester", "password": "password"}}}"#)?;
+    let pulled = kubectl("run shared --image=private.test/nginx:1 --image-pull-policy=Always")
+        .and_then(|_| kubectl("wait --for=condition=Ready pod/shared --timeout=90s"));
+    fs::remove_file(login)?;
+    pulled?;
+
+    let images = stack.compose(&["exec", "-T", "node", "trireme", "image", "list"])?;
+    assert!(images.contains("trireme.local/pause:1"), "{images}");
+
     for node in stack.items("nodes")? {
         let runtime = node["status"]["nodeInfo"]["containerRuntimeVersion"].to_string();
         assert!(runtime.contains("containerd://2."), "{runtime}");

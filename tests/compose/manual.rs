@@ -44,6 +44,7 @@ impl Terminal {
         let variables = [
             ("COMPOSE_FILE", Path::new(CHECKOUT).join("docker-compose.yml")),
             ("TRIREME_CA_CERTIFICATES", registries.join("ca-certificates")),
+            ("TRIREME_DOCKER_CONFIG", registries.join("docker")),
             ("TRIREME_REGISTRY_HOSTS", registries.join("certs.d")),
             ("PATH", format!("{}:{}", home.display(), env::var("PATH")?).into()),
             ("KUBECONFIG", home.join("no-kubeconfig")),

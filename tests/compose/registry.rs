@@ -29,6 +29,7 @@ pub(crate) fn config_dir() -> anyhow::Result<PathBuf> {
         write(&root.join("certs.d").join(PRIVATE_HOST).join("ca.crt"), &issue_certificate(&root, PRIVATE_HOST)?)?;
         write(&mirror, &format!("[host.\"https://{PUBLIC_HOST}\"]\ncapabilities = [\"pull\", \"resolve\"]\n"))?;
     }
+    fs::create_dir_all(root.join("docker"))?;
     Ok(root)
 }
 

@@ -135,6 +135,7 @@ pub(crate) fn docker(arguments: &[&str]) -> anyhow::Result<String> {
     let registries = crate::registry::config_dir()?;
     let mut docker = Command::new(binary);
     docker.env("TRIREME_CA_CERTIFICATES", registries.join("ca-certificates"));
+    docker.env("TRIREME_DOCKER_CONFIG", registries.join("docker"));
     docker.env("TRIREME_REGISTRY_HOSTS", registries.join("certs.d"));
     let output = docker.args(arguments).output().context("docker")?;
     if !output.status.success() {
