@@ -146,7 +146,7 @@ pub(crate) fn cargo_build(profile: Profile) -> anyhow::Result<Command> {
 
 /// The reason why a build cannot finish in this machine's memory, if there is one.
 pub(crate) fn lack_of_memory() -> anyhow::Result<Option<String>> {
-    let result = jobs_script("1").output().context("cannot run sh")?;
+    let result = jobs_script().arg("1").output().context("cannot run sh")?;
     if result.status.success() {
         return Ok(None);
     }
