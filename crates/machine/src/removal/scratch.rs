@@ -13,7 +13,6 @@ use super::Record;
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
-    is_kept: bool,
 }
 
 impl Scratch {
@@ -22,25 +21,18 @@ impl Scratch {
     pub fn new_in(parent: &Path, prefix: &str) -> io::Result<Self> {
         let created =
             tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
-        Ok(Self { path: created?.keep(), is_kept: false })
+        Ok(Self { path: created?.keep() })
     }
 
     /// Its absolute path.
     pub fn path(&self) -> &Path {
         &self.path
     }
-
-    /// Leaves the directory in place.
-    pub fn keep(mut self) {
-        self.is_kept = true;
-    }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if !self.is_kept
-            && let Err(error) = super::remove_or_warn(&Record::tree(&self.path))
-        {
+        if let Err(error) = super::remove_or_warn(&Record::tree(&self.path)) {
             crate::notices::warn(format_args!("{error:#}"));
         }
     }
