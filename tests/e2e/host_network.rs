@@ -47,7 +47,13 @@ fn pods_reach_a_vpn_and_the_host_and_resolve_its_names() -> anyhow::Result<()> {
     ))?;
     let _servers = [serve("0.0.0.0:7001")?, serve("127.0.0.1:7002")?, serve("127.0.0.1:7003")?];
 
-    let cluster = Cluster::up(without_add_ons("--no-console --loopback-ports 7002"))?;
+    let cluster = Cluster::new(without_add_ons("--no-console --loopback-ports 7002"))?;
+    let users_file = cluster.state().join("resolv.conf");
+    fs::create_dir(cluster.state())?;
+    fs::write(&users_file, "mine")?;
+    cluster.start()?;
+    assert_eq!(fs::read_to_string(users_file)?, "mine");
+
     cluster.kubectl("run client --image trireme.local/echo:1")?.ok()?;
     let pod = wait_for_ready_pods(&cluster, "run=client", 1)?.remove(0);
     let exec = |tool: &str| cluster.kubectl(&format!("exec client -- /echo {tool}"));
@@ -69,7 +75,7 @@ fn pods_reach_a_vpn_and_the_host_and_resolve_its_names() -> anyhow::Result<()> {
     fs::write(directory.path().join("hosts"), "192.0.2.2 db.corp.test\n")?;
     fs::write(directory.path().join("resolv.conf"), "nameserver 127.0.0.53\nsearch corp.test\n")?;
     poll::until("the names follow the host's", LONG_TIMEOUT, || {
-        ensure!(fs::read_to_string(cluster.state().join("resolv.conf"))?.contains("corp.test"));
+        ensure!(fs::read_to_string(cluster.state().join("pods-resolv.conf"))?.contains("corp.test"));
         ensure!(exec("resolve db.corp.test.")?.ok()? == "192.0.2.2\n");
         Ok(())
     })?;

@@ -11,7 +11,7 @@ use std::{
 use trireme_cluster::{Spec, spec::bridge_ipv6};
 use trireme_machine::{
     host::{
-        resolver::{host_resolv_conf, loopback_resolvers, parse_loopback, pod_resolv_conf},
+        resolver::{POD_RESOLV_CONF, host_resolv_conf, loopback_resolvers, parse_loopback, pod_resolv_conf},
         rootless,
     },
     process::environment,
@@ -61,7 +61,7 @@ pub fn loopback_services(spec: &Spec, environment: &[(String, String)]) -> BTree
 /// Writes the kubelets' resolv.conf, unless Pods can use the host's.
 pub(super) fn write_resolv_conf(state: &StateDir, bridge: Ipv4Addr) -> anyhow::Result<Option<PathBuf>> {
     let Some(text) = pod_resolv_conf(&host_resolv_conf(), bridge) else { return Ok(None) };
-    let file = state.root().join("resolv.conf");
+    let file = state.root().join(POD_RESOLV_CONF);
     state::write_atomically(&file, text.as_bytes())?;
     Ok(Some(file))
 }

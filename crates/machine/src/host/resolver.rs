@@ -8,8 +8,8 @@ use std::{
 
 use crate::state::{self, StateDir};
 
-/// Identifies the kubelets' file as Trireme's while it lacks the bridge's address.
-pub(crate) const COPY_MARKER: &str = "# Trireme's copy of /etc/resolv.conf";
+/// The kubelets' file in the state directory. A user's own file may have the plain name.
+pub const POD_RESOLV_CONF: &str = "pods-resolv.conf";
 
 /// The file with the upstream name servers, on a host whose /etc/resolv.conf points to systemd-resolved.
 pub fn upstream_conf() -> Option<PathBuf> {
@@ -56,21 +56,14 @@ pub fn pod_resolv_conf(host_conf: &str, bridge: Ipv4Addr) -> Option<String> {
 
 /// Updates the kubelets' copy of the host's configuration, if they have one. A VPN adds its search domains at any time.
 pub fn refresh_pod_resolv_conf(state: &StateDir) -> anyhow::Result<()> {
-    let file = state.root().join("resolv.conf");
+    let file = state.root().join(POD_RESOLV_CONF);
     let (Ok(current), Some(cluster)) = (fs::read(&file), state.cluster()?) else { return Ok(()) };
     let host_conf = host_resolv_conf();
-    let wanted =
-        pod_resolv_conf(&host_conf, cluster.host_address()).unwrap_or_else(|| format!("{COPY_MARKER}\n{host_conf}"));
+    let wanted = pod_resolv_conf(&host_conf, cluster.host_address()).unwrap_or(host_conf);
     if current == wanted.as_bytes() {
         return Ok(());
     }
-
-    // Otherwise the file may be the user's.
-    let (plan, flag) = (state.processes().plan().unwrap_or_default(), format!("--resolv-conf={}", file.display()));
-    if plan.processes.iter().any(|process| process.arguments.contains(&flag)) {
-        state::write_atomically(&file, wanted.as_bytes())?;
-    }
-    Ok(())
+    state::write_atomically(&file, wanted.as_bytes())
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use trireme_cluster::COMPONENTS;
 
 use super::record::{Kind, Rule};
 use crate::{
-    host::resolver,
     multicall,
     state::{self, LocalCluster, StateDir, gitignore, supplied},
 };
@@ -86,7 +85,7 @@ pub(super) fn cluster(state: &StateDir) -> Vec<Rule> {
     let services = multicall::SERVICES.join("|");
     rules.extend([
         file(r"(generation|successor|servers|changes|cluster|node|ports|store)\.(json|new)|servers\.version"),
-        file(r"docker-login\.(json|new)"),
+        file(r"docker-login\.(json|new)|pods-resolv\.(conf|new)"),
         file(r"(join-address|options)(\.new)?"),
         directory("rootless", rootless()),
         directory("libexec", [rule(&format!(r"({services})(\.new)?"), Kind::Link)]),
@@ -104,10 +103,11 @@ fn node_names(cluster: Option<&LocalCluster>) -> String {
     names.join("|")
 }
 
+/// Releases before 0.1.5 gave the kubelets a file of this name.
 fn has_own_resolv_conf(state: &StateDir, cluster: &LocalCluster) -> bool {
     let relay = format!("nameserver {}", cluster.host_address());
     let text = fs::read_to_string(state.root().join("resolv.conf"));
-    text.is_ok_and(|text| text.lines().any(|line| line == relay || line == resolver::COPY_MARKER))
+    text.is_ok_and(|text| text.lines().any(|line| line == relay))
 }
 
 fn logs(processes: &str) -> Rule {

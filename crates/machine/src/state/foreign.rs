@@ -7,7 +7,8 @@ use anyhow::{Context as _, bail, ensure};
 use crate::state::{self, LocalCluster, gitignore};
 
 /// The files of a state directory.
-pub(super) const STATE_FILES: [&str; 13] = [
+pub(super) const STATE_FILES: [&str; 14] = [
+    "pods-resolv.conf",
     "docker-login.json",
     "generation.json",
     "successor.json",
