@@ -279,7 +279,7 @@ impl Options {
             spec = previous.clone();
             spec.nodes = self.nodes;
         } else if stored.is_some() && self.keeps_options() {
-            spec = self.given.apply(&previous, &spec)?;
+            spec = self.given.apply(&self.kept_part_of(&previous), &spec)?;
         }
 
         // Like real nodes, simulated ones stay. `resolve` rejects real nodes that were asked for beside them.
@@ -303,6 +303,14 @@ impl Options {
     /// Whether omitted options keep their previous values. For a state directory they return to their defaults.
     fn keeps_options(&self) -> bool {
         self.keep_options || self.given.is_empty() && names::of(self.state_dir.path()).is_some()
+    }
+
+    /// With `--only`, the earlier settings of other services are left out, because they would be rejected.
+    fn kept_part_of(&self, previous: &Spec) -> Spec {
+        let selection = Selection::new(&self.only, previous);
+        let mut kept = previous.clone();
+        kept.set.retain(|setting| selection.is_complete || selection.has(&setting.service));
+        kept
     }
 
     /// Whether this is the command that `restore` prints, which specifies at most the number of nodes.
@@ -426,6 +434,9 @@ mod tests {
         assert_eq!(after("--registry", &named).unwrap().registry, Some(5000));
         assert_eq!(after("--registry", &format!("{named} --nodes=1")).unwrap().registry, None);
         assert_eq!(after("--registry", "").unwrap().registry, None);
+
+        let partial = after("--set=store.v=2 --set=dns.v=2", &format!("{named} --only=store")).unwrap();
+        assert_eq!((partial.setting("store", "v"), partial.setting("dns", "v")), (Some("2"), None));
     }
 
     #[test]
