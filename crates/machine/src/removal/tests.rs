@@ -218,6 +218,11 @@ fn the_lint_configuration_repeats_the_workspaces() {
     for line in include_str!("../../../../clippy.toml").lines() {
         assert!(own.lines().any(|own| own == line), "crates/machine/clippy.toml lacks {line}");
     }
+
+    // They are copies, because a checkout on Windows has no links.
+    assert_eq!(include_str!("../../../../cli/clippy.toml"), own);
+    assert_eq!(include_str!("../../../lifecycle/clippy.toml"), own);
+    assert_eq!(include_str!("../../../../services/agent/clippy.toml"), own);
 }
 
 #[test]
