@@ -154,6 +154,20 @@ fn another_tools_entries_in_the_kubeconfig_are_kept_and_not_used() -> anyhow::Re
     Ok(())
 }
 
+/// As in a CI job under an arbitrary user ID.
+#[test]
+fn a_user_without_a_name_or_a_home_can_list_and_delete_their_cluster() -> anyhow::Result<()> {
+    let host = Host::new()?;
+    host.run(&format!("sudo chown {STRANGER} ."))?.ok()?;
+    let run = |line: &str| host.run_as(STRANGER, &format!("unset HOME; trireme {line} 2>&1"))?.ok();
+
+    run("up --only store")?;
+    assert!(run("list")?.contains("Running"));
+    let output = run("delete --yes")?;
+    assert!(!output.contains("warning") && !host.project().join(".trireme").exists(), "{output}");
+    Ok(())
+}
+
 #[test]
 fn a_directory_of_the_system_stays_roots() -> anyhow::Result<()> {
     let host = Host::new()?;

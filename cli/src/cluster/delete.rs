@@ -59,7 +59,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
 
     // Trireme has created such a directory for this cluster, although its first start may have failed.
-    let is_linked = state_dir::link_parents()?.iter().any(|parent| state.root().parent() == Some(parent));
+    let is_linked = state_dir::link_parents().iter().any(|parent| state.root().parent() == Some(parent));
     let is_managed = is_linked || names::of(state.root()).is_some();
     let is_cluster = foreign::is_state_dir(state.root());
     ensure!(is_cluster || is_managed, absent());
@@ -83,7 +83,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let _lock = lock::acquire(state.root())?;
     ensure!(!rootless::is_running(&state)?, "the cluster was started again meanwhile");
     let kept = remove_files(&state)?;
-    if let Err(error) = kubectl_files().and_then(|files| merge::remove(state.root(), &files)) {
+
+    // A user without a home directory has no kubeconfig.
+    if let Ok(files) = kubectl_files()
+        && let Err(error) = merge::remove(state.root(), &files)
+    {
         eprintln!("warning: failed to remove its context: {}", terminal::sanitize(&format!("{error:#}")));
     }
     if kept.is_empty() {

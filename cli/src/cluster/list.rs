@@ -43,7 +43,7 @@ enum Status {
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let parents = [names::parent()?].into_iter().chain(state_dir::link_parents()?);
+    let parents = names::parent().into_iter().chain(state_dir::link_parents());
     let children = parents.flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
     let current = kubeconfig::current_cluster().map(|state| state.root().to_owned());
     let others = [PathBuf::from(STATE_DIR)].into_iter().chain(current.clone());

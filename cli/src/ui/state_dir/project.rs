@@ -24,9 +24,9 @@ const CLUSTERS: &str = "/var/lib/trireme-clusters";
 /// How many absent targets are searched for processes.
 const MAX_DELETED: usize = 8;
 
-/// The parents of the links' targets with root, and without.
-pub(crate) fn link_parents() -> anyhow::Result<[PathBuf; 2]> {
-    Ok([CLUSTERS.into(), names::parent()?.join(".projects")])
+/// The parents of the links' targets with root, and without. A user without a home directory has only the first.
+pub(crate) fn link_parents() -> Vec<PathBuf> {
+    [false, true].into_iter().flat_map(parent).collect()
 }
 
 /// The directories for the clusters that are created at the absent path `link`, in order. A link that is gone may have
@@ -37,7 +37,7 @@ fn targets(link: &Path, parent: &Path) -> anyhow::Result<impl Iterator<Item = Pa
 }
 
 fn parent(is_rootless: bool) -> anyhow::Result<PathBuf> {
-    if is_rootless { link_parents().map(|[_, own]| own) } else { Ok(CLUSTERS.into()) }
+    if is_rootless { Ok(names::parent()?.join(".projects")) } else { Ok(CLUSTERS.into()) }
 }
 
 /// Creates an empty directory and links to it, if `link` is absent and the working directory is the user's.
