@@ -15,7 +15,7 @@ use trireme_testkit::{Cluster, poll, trireme_binary};
 
 use crate::{
     host::{hide_directory, sh},
-    support::{LONG_TIMEOUT, without_add_ons},
+    support::{LONG_TIMEOUT, wait_for_ready_pods, without_add_ons},
 };
 
 /// A registry that asks for a login, and has no image.
@@ -94,7 +94,21 @@ fn nodes_pull_with_the_developers_login_and_images_can_be_removed() -> anyhow::R
     fs::write(cluster.state().join("nodes/1/kubelet/config.json"), own.to_string())?;
     registry.expect_login(&cluster, "second", "bob:pw")?;
 
-    remove_images(&cluster, path)
+    remove_images(&cluster, path)?;
+    keep_a_reloaded_image_that_a_pod_names(&cluster, path)
+}
+
+fn keep_a_reloaded_image_that_a_pod_names(cluster: &Cluster, directory: &Path) -> anyhow::Result<()> {
+    let trireme = trireme_binary()?;
+    let copy_of_echo = "image export .; mkdir copy; cd copy; tar -xf ../echo.tar
+        sed -i s,trireme.local/echo,docker.io/library/app,g *.json; tar -cf ../copy.tar *; t image load ../copy.tar";
+    script(cluster, directory, &format!("{} {copy_of_echo}", trireme.display()))?;
+    cluster.kubectl("run app --image app:1")?.ok()?;
+    wait_for_ready_pods(cluster, "run=app", 1)?;
+
+    let refusal = script(cluster, directory, "t image load app.tar; ! t image remove app:1 2>&1")?;
+    assert!(refusal.contains("the Pod default/app on node-1 uses"), "{refusal}");
+    Ok(())
 }
 
 fn remove_images(cluster: &Cluster, directory: &Path) -> anyhow::Result<()> {

@@ -11,9 +11,11 @@ use serde::Serialize;
 use tonic::transport::{Channel, Endpoint};
 use trireme_proto::runtime::v1::{self as cri, image_service_client::ImageServiceClient};
 
-use super::{builtin, supplied::Record};
+use super::{archive, builtin, supplied::Record};
 use crate::process::probe;
 
+/// The kubelet's annotation of a container, with the image as its Pod names it.
+const IMAGE_ANNOTATION: &str = "trireme.dev/image";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
@@ -40,7 +42,7 @@ pub struct Image {
     pub size: u64,
     /// Where the node got it.
     pub source: Source,
-    /// The Pods that have a container of it, as `NAMESPACE/NAME`.
+    /// The Pods that run it or name it, as `NAMESPACE/NAME`.
     pub used_by: BTreeSet<String>,
 }
 
@@ -108,11 +110,18 @@ fn source(image: &cri::Image, supplied: &BTreeSet<String>) -> Source {
     }
 }
 
-/// Depending on its version, containerd reports the image's ID or one of its digests.
+/// Whether a container runs the image, or will start from it next because the image has taken its name since.
 fn uses(container: &cri::Container, image: &cri::Image) -> bool {
-    let specified = container.image.iter().map(|spec| &spec.image);
-    let mut references = specified.chain([&container.image_id, &container.image_ref]);
-    references.any(|reference| *reference == image.id || image.repo_digests.contains(reference))
+    if let Some(name) = container.annotations.get(IMAGE_ANNOTATION)
+        && image.repo_tags.contains(&archive::normalize(name))
+    {
+        return true;
+    }
+
+    // Depending on its version, containerd reports the image's ID or one of its digests.
+    let spec = container.image.clone().unwrap_or_default();
+    let references = [&spec.image, &container.image_id, &container.image_ref];
+    references.into_iter().any(|reference| *reference == image.id || image.repo_digests.contains(reference))
 }
 
 fn pod_name(container: &cri::Container) -> String {

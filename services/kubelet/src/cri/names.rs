@@ -15,6 +15,8 @@ pub const POD_UID: &str = "io.kubernetes.pod.uid";
 /// Label: the container's name within the Pod.
 pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 
+/// The image as the Pod names it, for `trireme image`. containerd 1.6 does not report that.
+const IMAGE: &str = "trireme.dev/image";
 const HASH: &str = "io.kubernetes.container.hash";
 const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
 const TERMINATION_PATH: &str = "io.kubernetes.container.terminationMessagePath";
@@ -61,6 +63,7 @@ pub fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, Str
 pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
     let mut annotations = HashMap::from([
         (HASH.to_owned(), format!("{:x}", container_hash(container))),
+        (IMAGE.to_owned(), container.image.clone().unwrap_or_default()),
         (RESTART_COUNT.to_owned(), restart_count.to_string()),
         (TERMINATION_PATH.to_owned(), container.termination_message_path.clone().unwrap_or_default()),
         (TERMINATION_POLICY.to_owned(), container.termination_message_policy.clone().unwrap_or_default()),
