@@ -8,7 +8,7 @@ use trireme_service::{CommonArgs, Context, Launcher, health::Scope, report_start
 
 use crate::Settings;
 
-const SERVICE: &str = "simulated-kubelet";
+const SERVICE: &str = "simulator";
 
 /// Simulates nodes, whose Pods become Ready without running.
 #[derive(Parser)]

@@ -95,8 +95,7 @@ fn parse_port_name(name: &str) -> Option<(&str, Option<u8>)> {
     match name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches('-') {
         "kubelet-health" => Some(("kubelet", node)),
         service @ ("proxy" | "network" | "local-path") => Some((service, node)),
-        service @ ("controllers" | "scheduler" | "cloud-controller") => Some((service, None)),
-        "simulator" => Some(("simulated-kubelet", None)),
+        service @ ("controllers" | "scheduler" | "simulator" | "cloud-controller") => Some((service, None)),
         "dns-health" => Some(("dns", None)),
         "metrics-server-health" => Some(("metrics-server", None)),
         "recorder-health" => Some(("recorder", None)),

@@ -24,7 +24,7 @@ const MAX_ROWS = 2000;
 const MAX_INDENT = 12;
 const USER = "enduser.id";
 const WAIT_MESSAGE = "trireme.wait.message";
-const NODE_SERVICES = ["kubelet", "simulated-kubelet", "proxy", "network", "local-path", "runtime"];
+const NODE_SERVICES = ["kubelet", "simulator", "proxy", "network", "local-path", "runtime"];
 
 /** A wait on the critical path. */
 interface Wait {
