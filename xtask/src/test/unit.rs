@@ -25,13 +25,14 @@ use crate::{
 /// The packages whose integration tests need root or a system package.
 const SYSTEM_PACKAGES: [&str; 4] = ["trireme-kubelet", "trireme-proxy", "trireme-network", "trireme-bus"];
 /// The other tests that do: a package, and the start of their names.
-const SYSTEM_MODULES: [(&str, &str); 6] = [
+const SYSTEM_MODULES: [(&str, &str); 7] = [
     ("trireme-apiserver", "openapi::kubectl_"),
     ("trireme-kubelet", "volumes::"),
     ("trireme-kubelet", "loopback::"),
     ("trireme-netlink", ""),
     ("trireme-machine", "host::"),
     ("trireme-machine", "images::repair::"),
+    ("trireme-machine", "removal::tests::bind_mounts_"),
 ];
 /// Seeded tests that compute for minutes.
 const SIMULATIONS: [&str; 5] = [

@@ -23,14 +23,10 @@ fn files(directory: &Path) -> Vec<String> {
     sh(directory, "find . ! -type d -printf '%P\\n' | LC_ALL=C sort").lines().map(str::to_owned).collect()
 }
 
-/// Moves this thread into a mount namespace of its own. An ordinary user cannot.
-fn can_mount() -> bool {
-    if !crate::host::is_root() {
-        return false;
-    }
+/// Moves this thread into a mount namespace of its own. That needs root, so the caller is in the suite `system`.
+fn isolate_mounts() {
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     sh("/".as_ref(), "mount --make-rprivate /");
-    true
 }
 
 #[test]
@@ -137,9 +133,7 @@ fn links_are_not_followed_even_if_they_appear_after_the_survey() {
 
 #[test]
 fn bind_mounts_of_directories_and_files_are_not_crossed_even_if_they_appear_after_the_survey() {
-    if !can_mount() {
-        return;
-    }
+    isolate_mounts();
     let directory = tempfile::tempdir().unwrap();
     sh(directory.path(), &format!("put outside/apiserver.log state/{VOLUME}/a/file"));
     let state = StateDir::existing(&directory.path().join("state")).unwrap();
