@@ -52,7 +52,7 @@ pub struct Image {
 pub enum Source {
     /// It is part of Trireme.
     BuiltIn,
-    /// From `trireme image load` or `--images`, so no registry may have it.
+    /// From `trireme image load`, `--images` or `ctr`, so no registry may have it.
     Archive,
     /// From a registry.
     Pulled,
@@ -103,10 +103,13 @@ fn source(image: &cri::Image, supplied: &BTreeSet<String>) -> Source {
         Source::BuiltIn
     } else if image.repo_tags.iter().chain(&image.repo_digests).any(|name| supplied.contains(name)) {
         Source::Archive
-    } else if image.repo_tags.is_empty() && image.repo_digests.is_empty() {
+    } else if !image.repo_digests.is_empty() {
+        Source::Pulled
+    } else if image.repo_tags.is_empty() {
         Source::Replaced
     } else {
-        Source::Pulled
+        // Only a pull records a digest, so this one was imported by other means, such as `ctr`.
+        Source::Archive
     }
 }
 
@@ -128,4 +131,19 @@ fn pod_name(container: &cri::Container) -> String {
     let [namespace, name] = ["io.kubernetes.pod.namespace", "io.kubernetes.pod.name"]
         .map(|label| container.labels.get(label).map_or("", String::as_str));
     format!("{namespace}/{name}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `prune` removes pulled images, and one that was imported cannot be had again.
+    #[test]
+    fn an_unrecorded_image_counts_as_pulled_only_if_it_has_a_digest() {
+        let mut image = cri::Image { repo_tags: vec!["example.test/app:1".to_owned()], ..Default::default() };
+        assert_eq!(source(&image, &BTreeSet::new()), Source::Archive);
+
+        image.repo_digests.push("example.test/app@sha256:0".to_owned());
+        assert_eq!(source(&image, &BTreeSet::new()), Source::Pulled);
+    }
 }

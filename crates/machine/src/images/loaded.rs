@@ -74,12 +74,13 @@ impl LoadedImages {
     }
 
     /// Deletes the archives all of whose images are among `removed`. The caller holds the directory's lock. Returns the
-    /// names that another archive still has, because it has further images.
+    /// names that an archive still has, because it has further images or was put there by hand.
     pub(super) fn forget(&self, removed: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
         let mut still_stored = BTreeSet::new();
         for path in self.archives()? {
             let Ok(references) = Contents::of_file(&path).map(|contents| contents.references()) else { continue };
-            if !references.is_empty() && references.is_subset(removed) {
+            let is_own = load_time(&path) != Timestamp::default();
+            if is_own && !references.is_empty() && references.is_subset(removed) {
                 fs::remove_file(&path).with_context(|| path.display().to_string())?;
             } else {
                 still_stored.extend(references.intersection(removed).cloned());
@@ -137,6 +138,20 @@ fn receive(input: impl Read, path: &Path) -> anyhow::Result<BTreeSet<String>> {
 mod tests {
     use super::*;
     use crate::images::builtin::IMAGES;
+
+    #[test]
+    fn an_archive_that_was_put_there_by_hand_is_never_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let loaded = LoadedImages::new(root.path());
+        let archive = IMAGES[0].archive().unwrap();
+        loaded.add(&archive[..], |_| Ok(())).unwrap();
+        let by_hand = loaded.directory().join("mine.tar");
+        fs::write(&by_hand, archive).unwrap();
+
+        let removed = BTreeSet::from([IMAGES[0].reference()]);
+        assert_eq!(loaded.forget(&removed).unwrap(), removed);
+        assert_eq!(loaded.archives().unwrap(), [by_hand]);
+    }
 
     #[test]
     fn only_a_successful_load_replaces_an_earlier_archive() {

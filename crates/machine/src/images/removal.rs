@@ -43,7 +43,7 @@ pub fn remove(root: &Path, nodes: &[Node], wanted: &[String]) -> anyhow::Result<
     // The archives go first, since the agent imports those whose images a node has lost.
     let names = BTreeSet::from_iter(removals.iter().flat_map(|removal| removal.names.iter().cloned()));
     for name in loaded.forget(&names)? {
-        crate::notices::warn(format_args!("new nodes still get {name}, because its archive has other images too"));
+        crate::notices::warn(format_args!("new nodes still get {name}, because an archive in loaded-images has it"));
     }
 
     execute(nodes, &removals)?;
