@@ -13,6 +13,7 @@ x-service: &service
   environment: &environment
     TRIREME_OTLP_ENDPOINT: http://jaeger:4317
     TRIREME_TRACE_DETAIL: ${TRIREME_TRACE_DETAIL:-compact}
+    TRIREME_TRACE_NAMES: ${TRIREME_TRACE_NAMES:-workload}
   # The images are built here, unless TRIREME_IMAGES names a repository to pull them from.
   extends: &pull-policy
     file: images/pull-policy.yml

@@ -173,6 +173,8 @@ jaeger:
   image: jaegertracing/jaeger:2.13.0
   # The fraction of traces to record.
   sampling: 1
+  # Span names identify the workload. With `none`, they contain no name of an object.
+  spanNames: workload
   # The address of Jaeger's UI in users' browsers, for the links of `trireme history`.
   uiURL: http://localhost:16686
   resources:

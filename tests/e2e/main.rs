@@ -73,6 +73,7 @@ mod shards;
 mod shared_cluster;
 mod site;
 mod soak;
+mod span_names;
 mod storage;
 mod store_members;
 mod streams;

@@ -183,6 +183,14 @@ fn released_spans_and_a_backup_with_files_open_whole() -> anyhow::Result<()> {
     // The trace got more spans between the recorded response and `down`.
     let lost = tree::items(&trace["spans"]).find(|span| tree::items(&stored["spans"]).all(|stored| stored != *span));
     assert_eq!(lost, None);
+
+    // That release has the object only in a span's name.
+    let mut command = Command::new(trireme_binary()?);
+    command.args(["trace", id.trim(), "--jaeger=", "-o", "json"]).env("KUBECONFIG", original.kubeconfig());
+    let explained = kubectl::run(command, "")?.json()?;
+    for name in ["reconcile deployment released/web", "sync pod released/web-767d9ccb7f-wwpjj"] {
+        assert!(tree::items(&explained["path"]).any(|span| span["name"] == name), "{}", explained["path"]);
+    }
     original.stop()?;
 
     let restored = Cluster::new(options())?;

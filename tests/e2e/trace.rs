@@ -20,6 +20,8 @@ const HOPS: [(&str, &str); 6] = [
 fn an_apply_is_one_trace() -> anyhow::Result<()> {
     let trace = require_complete_trace(&trace_apply(&[("TRIREME_TRACE_DETAIL", "full")])?.spans())?;
     assert!(trace.len() > 50, "only {} spans", trace.len());
+    assert!(trace.iter().any(|span| span.name == "sync pod default/web"));
+    assert_eq!(trace.iter().find(|span| span.name.contains("web-")), None);
     check_spans(&trace, &[("store", "mvcc.apply", 8), ("controllers", "POST pods", 2)])
 }
 

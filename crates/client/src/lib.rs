@@ -76,6 +76,7 @@ pub use object::{ApiResource, Cacheable, DynObject, MetaObject, Object, ScopeKin
 pub use params::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Propagation};
 pub use queue::{Work, WorkQueue};
 pub use service_accounts::ServiceAccounts;
+pub use spans::pod_span;
 pub use synced::SyncReporter;
 pub use tasks::Tasks;
 pub use trigger::Triggers;

@@ -6,6 +6,8 @@ pub const USER: &str = "enduser.id";
 pub const NAMESPACE: &str = "k8s.namespace.name";
 /// The name of the object.
 pub const OBJECT: &str = "k8s.object.name";
+/// On a span that is named after a workload: its name without that, as in `reconcile deployment`.
+pub const OPERATION: &str = "trireme.operation";
 /// The resource with its group, as `deployments.apps`.
 pub const RESOURCE: &str = "k8s.resource";
 /// The revision that was written or reported.
@@ -96,6 +98,7 @@ pub const STORED: &[&str] = &[
     NAMESPACE,
     NODE,
     OBJECT,
+    OPERATION,
     PART_OF,
     QUEUED,
     READY,

@@ -103,7 +103,8 @@ where
             return Box::pin(self.inner.call(request));
         };
         let method = request.method().to_string();
-        let route = request.match_pattern().unwrap_or_else(|| request.path().to_owned());
+        // A path may contain an object's name, so it cannot stand in for a route.
+        let route = request.match_pattern().unwrap_or_else(|| "/*".to_owned());
         let span = span(format!("{method} {route}"))
             .kind(Kind::Server)
             .parent(Parent::Remote(parent))

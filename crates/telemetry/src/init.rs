@@ -17,7 +17,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 use crate::ids::IdSource;
 use crate::processor::{self, Processor};
 use crate::spans::Recent;
-use crate::{environment, export, logs, prometheus, sampling, step};
+use crate::{environment, export, logs, names, prometheus, sampling, step};
 
 /// How long a shutdown waits for the last spans to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -134,7 +134,8 @@ impl Drop for Guard {
 /// The collector's address or the log level is malformed, or telemetry is already initialized. An unreachable collector
 /// is not an error.
 pub fn init(mut settings: Settings) -> Result<Guard, Error> {
-    let warnings = environment::apply(&mut settings);
+    let mut warnings = environment::apply(&mut settings);
+    warnings.extend(names::configure().err());
     prometheus::install();
     let (provider, processor) = provider(&settings)?;
     opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());

@@ -5,6 +5,7 @@
 //! - [`TraceParent`] is W3C's `traceparent`, and [`Cause`] is the trace context stored with a revision.
 //! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of
 //!   a given trace.
+//! - [`span_about`] names a span after the workload of its object.
 //! - [`command`] gives all requests of one `kubectl` command a common root.
 //! - [`detail`] holds back the inner spans of routine writes.
 //! - A [`Step`] gets a span only if it is slow.
@@ -33,6 +34,7 @@ pub mod http;
 mod ids;
 mod init;
 mod logs;
+mod names;
 pub mod outbox;
 mod parent;
 mod processor;
@@ -46,6 +48,7 @@ pub mod wait;
 pub use cause::Cause;
 pub use hop::Hop;
 pub use init::{Error, Guard, LogFormat, Settings, init};
+pub use names::span_about;
 pub use opentelemetry::trace::{SpanId, TraceId};
 pub use parent::{InvalidTraceParent, TraceParent};
 pub use processor::discard_if_idle;

@@ -17,6 +17,11 @@ Flags that several services share, and the volumes that they refer to.
 {{- end }}
 {{- end }}
 
+{{/* The variable for the services that name spans after objects. */}}
+{{- define "trireme.spanNamesEnv" -}}
+- { name: TRIREME_TRACE_NAMES, value: {{ .Values.jaeger.spanNames | default "workload" | quote }} }
+{{- end }}
+
 {{/* The connection to the API servers. Takes ($, "COMPONENT"). */}}
 {{- define "trireme.clientFlags" -}}
 - --kubeconfig=/trireme/pki/{{ last . }}.kubeconfig

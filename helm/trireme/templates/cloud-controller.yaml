@@ -21,6 +21,8 @@ spec:
             {{- include "trireme.clientFlags" $component | nindent 12 }}
             {{- include "trireme.metricsFlags" "cloud-controller" | nindent 12 }}
             {{- include "trireme.commonFlags" (list . .Values.cloudController) | nindent 12 }}
+          env:
+            {{- include "trireme.spanNamesEnv" . | nindent 12 }}
           ports:
             - { name: https, containerPort: 10258 }
           {{- include "trireme.probes" (list "HTTPS" "https") | nindent 10 }}

@@ -27,6 +27,8 @@ spec:
             {{- include "trireme.clientFlags" $component | nindent 12 }}
             {{- include "trireme.metricsFlags" "controllers" | nindent 12 }}
             {{- include "trireme.commonFlags" (list . .Values.controllers) | nindent 12 }}
+          env:
+            {{- include "trireme.spanNamesEnv" . | nindent 12 }}
           ports:
             - { name: https, containerPort: 10257 }
           {{- include "trireme.probes" (list "HTTPS" "https") | nindent 10 }}

@@ -17,6 +17,8 @@ spec:
             {{- include "trireme.clientFlags" $component | nindent 12 }}
             {{- include "trireme.metricsFlags" "scheduler" | nindent 12 }}
             {{- include "trireme.commonFlags" (list . .Values.scheduler) | nindent 12 }}
+          env:
+            {{- include "trireme.spanNamesEnv" . | nindent 12 }}
           ports:
             - { name: https, containerPort: 10259 }
           {{- include "trireme.probes" (list "HTTPS" "https") | nindent 10 }}

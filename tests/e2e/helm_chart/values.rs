@@ -41,6 +41,7 @@ fn invalid_values_are_rejected_by_name() {
         ("apiserver.externalURL=http://api.example.com", "/apiserver/externalURL"),
         ("scheduler.extraArgs={v=4}", "/scheduler/extraArgs/0"),
         ("jaeger.sampling=1.5", "/jaeger/sampling"),
+        ("jaeger.spanNames=pod", "/jaeger/spanNames"),
         ("postgres.enabled=false,postgres.external.url=postgres://me:password@db/x", "/postgres/external/url"),
         ("postgres.enabled=false", "need a database"),
         ("nats.external.url=tls://nats:4222", "nats.enabled must be false"),

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_telemetry::attributes::{MESSAGING_OPERATION, NAMESPACE, QUEUED};
+use trireme_telemetry::attributes::{MESSAGING_OPERATION, QUEUED};
 use trireme_telemetry::{Kind, SpanExt as _};
 
 use super::reconciler::{Action, ReconcileError, Reconciler};
@@ -128,14 +128,14 @@ impl Executor {
         let now = self.clock.now().as_nanosecond();
         let now = i64::try_from(now).unwrap_or(i64::MAX);
         let (parent, links) = trigger::parent(&work.wakes, handled_intents, now, self.trace_window);
-        let span = trireme_telemetry::span(format!("reconcile {} {}", self.name, work.key))
+        let operation = format!("reconcile {}", self.name);
+        let span = trireme_telemetry::span_about(&operation, &work.key.namespace, &work.key.name, None)
             .kind(Kind::Consumer)
             .parent(parent)
             .links(&links)
             .attribute(MESSAGING_OPERATION, "process")
             .attribute("trireme.controller", self.name)
             .attribute("trireme.key", work.key.to_string())
-            .attribute(NAMESPACE, work.key.namespace.to_string())
             .start();
         trireme_telemetry::discard_if_idle(&span);
         span

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use trireme_telemetry::attributes::CONDITION;
 
 use super::Span;
+use super::operation::Action;
 use super::tree::{Pod, Subject, Tree, is_status_write};
 use super::waits::{FINALIZER, TERMINATION, is_ongoing, is_wait, reason};
 
@@ -72,7 +73,8 @@ fn last_report<'a>(tree: &Tree<'a>, write: &'a Span) -> &'a Span {
     /// More than the length of any chain of owners.
     const MAX_REPORTS: usize = 8;
     let next = |write: &&'a Span| {
-        let reactions = tree.children(write).iter().filter(|child| child.name.starts_with("reconcile "));
+        let reactions =
+            tree.children(write).iter().filter(|child| matches!(Action::of(child), Some(Action::Reconcile { .. })));
         reactions.flat_map(|reconcile| tree.steps(reconcile)).find(|step| is_status_write(step))
     };
     std::iter::successors(Some(write), next).take(MAX_REPORTS).last().unwrap_or(write)

@@ -10,6 +10,7 @@ mod gaps;
 mod jaeger;
 mod lines;
 mod notes;
+mod operation;
 mod otlp;
 mod outline;
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use trireme_telemetry::attributes::{NAMESPACE, OBJECT, READY, RESOURCE, USER, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE};
+use trireme_telemetry::attributes::{
+    NAMESPACE, OBJECT, OPERATION, READY, RESOURCE, USER, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE,
+};
 
 use super::tree::Subject;
 use super::waterfall::short_name;
@@ -34,13 +36,19 @@ impl Recording {
         self.add([parent, "apiserver", &route], at..at + 10, &attributes)
     }
 
+    /// Adds a span whose name says nothing of its object.
+    fn task(&mut self, texts: [&str; 3], object: &str, at: u64, attributes: &[(&str, &str)]) -> String {
+        let subject = [(OPERATION, texts[2]), (NAMESPACE, "ns"), (OBJECT, object)];
+        self.add(texts, at..at + 10, &[&subject[..], attributes].concat())
+    }
+
     fn reconcile(&mut self, parent: &str, kind: &str, at: u64) -> String {
-        self.add([parent, "controllers", &format!("reconcile {kind} ns/web")], at..at + 10, &[])
+        self.task([parent, "controllers", &format!("reconcile {kind}")], "web", at, &[])
     }
 
     fn complete(&mut self, parent: &str, kind: &str, at: u64) {
-        let name = format!("reconcile {kind} ns/web");
-        let task = self.add([parent, "controllers", &name], at..at + 10, &[(READY, "rollout")]);
+        let name = format!("reconcile {kind}");
+        let task = self.task([parent, "controllers", &name], "web", at, &[(READY, "rollout")]);
         self.request(&task, &format!("PUT {kind}s/status"), "web", at);
     }
 
@@ -50,12 +58,12 @@ impl Recording {
     }
 
     pub(super) fn schedule(&mut self, parent: &str, pod: &str, at: u64) -> String {
-        let task = self.add([parent, "scheduler", &format!("schedule ns/{pod}")], at..at + 10, &[]);
+        let task = self.task([parent, "scheduler", "schedule"], pod, at, &[]);
         self.request(&task, "POST pods/binding", pod, at)
     }
 
     pub(super) fn ready(&mut self, parent: &str, pod: &str, at: u64) -> String {
-        let task = self.add([parent, "kubelet", &format!("sync pod ns/{pod}")], at..at + 10, &[(READY, "probe")]);
+        let task = self.task([parent, "kubelet", "sync pod"], pod, at, &[(READY, "probe")]);
         self.request(&task, "PATCH pods/status", pod, at)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use trireme_telemetry::attributes::{NAMESPACE, OBJECT, PART_OF, READY, RESOURCE};
 
+use super::operation::{Action, Operation};
 use super::waits::is_wait;
 use super::{Span, is_command, is_inferred, is_request, is_write};
 
@@ -24,17 +25,14 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn of(span: &'a Span) -> Option<Self> {
-        let (kind, key) = if let Some(key) = span.name.strip_prefix("reconcile simulated-pod ") {
-            ("pod", key)
-        } else if let Some(rest) = span.name.strip_prefix("reconcile ") {
-            rest.split_once(' ')?
-        } else if let Some(key) = span.name.strip_prefix("sync pod ").or(span.name.strip_prefix("schedule ")) {
-            ("pod", key)
-        } else {
+        let Some(Operation { action, namespace, name }) = Operation::of(span) else {
             let namespace = span.attribute(NAMESPACE).unwrap_or_default();
             return Some(Self::new(span.attribute(RESOURCE)?, namespace, span.attribute(OBJECT)?));
         };
-        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let kind = match action {
+            Action::Schedule | Action::SyncPod | Action::Reconcile { controller: "simulated-pod" } => "pod",
+            Action::Reconcile { controller } => controller,
+        };
         Some(Self { kind, namespace, name })
     }
 
@@ -101,9 +99,7 @@ impl<'a> Tree<'a> {
             }
             if is_pod_creation(span) {
                 tree.creations.entry(subject).or_default().push(span);
-            } else if is_wait(span)
-                || ["reconcile ", "schedule ", "sync pod "].iter().any(|it| span.name.starts_with(it))
-            {
+            } else if is_wait(span) || Operation::of(span).is_some() {
                 tree.tasks.entry(subject).or_default().push(span);
             }
         }

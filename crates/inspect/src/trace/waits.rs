@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use trireme_telemetry::attributes::{NAMESPACE, OBJECT, READY, RESOURCE, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE};
 
+use super::operation::{Action, title};
 use super::tree::Subject;
 use super::{Span, sort_spans};
 
@@ -42,8 +43,8 @@ pub(super) fn implied(of: &Span, reason: &str, message: String, time: Range<u64>
     wait
 }
 
-/// Leaves one span for each wait. A wait that has only started lasts until `now`, unless its object has moved on. That
-/// happens when the component was killed during the wait.
+/// Leaves one span for each wait, and gives every span its [`title`]. A wait that has only started lasts until `now`,
+/// unless its object has moved on. That happens when the component was killed during the wait.
 pub(super) fn resolve(spans: &[Span], now: u64) -> Vec<Span> {
     fn identity(span: &Span) -> (Option<Subject<'_>>, Option<&str>, u64) {
         (Subject::of(span), reason(span), span.start)
@@ -55,6 +56,7 @@ pub(super) fn resolve(spans: &[Span], now: u64) -> Vec<Span> {
     }
     let resolve = |span: &Span| {
         let mut copy = span.clone();
+        copy.name = title(span);
         if is_ongoing(span) {
             let later = progress.get(&Subject::of(span)).into_iter().flatten().filter(|next| supersedes(next, span));
             let end = later.map(|next| next.start).min();
@@ -73,7 +75,9 @@ pub(super) fn resolve(spans: &[Span], now: u64) -> Vec<Span> {
 }
 
 fn shows_progress(span: &Span) -> bool {
-    is_wait(span) || span.attribute(READY).is_some() || span.name.starts_with("schedule ") && span.error.is_none()
+    is_wait(span)
+        || span.attribute(READY).is_some()
+        || Action::of(span) == Some(Action::Schedule) && span.error.is_none()
 }
 
 /// Whether a later span about the same object proves that a wait is over.

@@ -181,7 +181,7 @@ impl Entry {
 
     fn start(&mut self, processes: &Processes, has_log_file: bool, now: Instant) {
         let name = self.process.name.clone();
-        let span = trireme_telemetry::start(format!("start {name}"), Parent::Root, &[]).entered();
+        let span = trireme_telemetry::span_about("start", "", &name, None).parent(Parent::Root).start().entered();
         if let Some(failure) = &self.status.failure {
             span.attribute("trireme.last_exit", failure.clone());
             metrics::counter!("trireme_agent_restarts_total", "process" => name.clone()).increment(1);

@@ -11,7 +11,7 @@ use crate::waits::{Blocker, Reason, Waits, belongs_to_job};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use std::time::{Duration, SystemTime};
-use trireme_telemetry::attributes::{NAMESPACE, OBJECT, POD_UID, READY};
+use trireme_telemetry::attributes::READY;
 use trireme_telemetry::{Hop, Parent, SpanExt as _, TraceParent};
 
 /// The trace state of a worker.
@@ -65,21 +65,12 @@ impl Trace {
         if let Some(open_span) = &self.open_span {
             return open_span.clone();
         }
-        let name = format!("sync pod {}/{}", view::namespace(pod), view::name(pod));
         let (parent, links): (Parent, &[TraceParent]) = match &self.intent {
             Some(intent) if self.joins_trace() => (Parent::Remote(*intent), &[]),
             Some(intent) => (Parent::Root, std::slice::from_ref(intent)),
             None => (Parent::Root, &[]),
         };
-        let span = trireme_telemetry::span(name)
-            .kind(trireme_telemetry::Kind::Consumer)
-            .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "process")
-            .parent(parent)
-            .links(links)
-            .attribute(NAMESPACE, view::namespace(pod).to_owned())
-            .attribute(OBJECT, view::name(pod).to_owned())
-            .attribute(POD_UID, view::uid(pod).to_owned())
-            .start();
+        let span = trireme_client::pod_span("sync pod", &pod.metadata).parent(parent).links(links).start();
         if !self.has_arrived {
             self.waits.set_sync_span(span.trace_parent());
         }

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 use trireme_client::trigger;
-use trireme_telemetry::attributes::{NAMESPACE, NODE, OBJECT, POD_UID};
+use trireme_telemetry::attributes::NODE;
 use trireme_telemetry::{Parent, SpanExt as _};
 
 use super::informers::Informers;
@@ -79,7 +79,7 @@ impl Scheduler {
             .record(started.elapsed());
     }
 
-    /// The span `schedule <pod>`, a child of the write that first queued the Pod. Also records the time in the queue.
+    /// The span `schedule`, a child of the write that first queued the Pod. Also records the time in the queue.
     fn span(&self, queued: &QueuedPod) -> tracing::Span {
         let now = i64::try_from(self.deps.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
         let (mut parent, mut links) = trigger::parent(&queued.wakes, &queued.reacted, now, self.deps.trace_window);
@@ -92,14 +92,9 @@ impl Scheduler {
         if let Parent::Remote(parent) = parent {
             self.waits.record_queue_time(&queued.pod, parent, queued.queued_at().elapsed());
         }
-        trireme_telemetry::span(format!("schedule {}", queued.pod.key()))
-            .kind(trireme_telemetry::Kind::Consumer)
-            .attribute(trireme_telemetry::attributes::MESSAGING_OPERATION, "process")
+        trireme_client::pod_span("schedule", &queued.pod.pod.metadata)
             .parent(parent)
             .links(&links)
-            .attribute(NAMESPACE, queued.pod.namespace().to_owned())
-            .attribute(OBJECT, queued.pod.name().to_owned())
-            .attribute(POD_UID, queued.pod.uid().to_owned())
             .attribute("attempt", i64::from(queued.attempts))
             .start()
     }

@@ -23,6 +23,9 @@ const MIN_LISTED_WAIT = 500_000;
 const MAX_ROWS = 2000;
 const MAX_INDENT = 12;
 const USER = "enduser.id";
+const OPERATION = "trireme.operation";
+const NAMESPACE = "k8s.namespace.name";
+const OBJECT = "k8s.object.name";
 const WAIT_MESSAGE = "trireme.wait.message";
 const NODE_SERVICES = ["kubelet", "simulator", "proxy", "network", "local-path", "runtime"];
 
@@ -43,6 +46,13 @@ interface Response {
   /** What the total leaves out. */
   notes: string[];
   trace: { spans: Span[]; hidden: number; traceUrl?: string };
+}
+
+/** Names a span after its object instead of its workload. The spans of earlier releases already have such names. */
+function titled(span: Span): Span {
+  const { [OPERATION]: operation, [NAMESPACE]: namespace, [OBJECT]: name } = span.attributes ?? {};
+  if (!operation || !name) return span;
+  return { ...span, name: namespace ? `${operation} ${namespace}/${name}` : `${operation} ${name}` };
 }
 
 /** Orders every span after its parent, with its depth. */
@@ -135,7 +145,7 @@ export function Follow({ id, title }: { id: string; title: string }): JSX.Elemen
   const [view, setView] = useParameter("spans");
   const [step, setStep] = useState(0);
   const [isPlaying, setPlaying] = useState(!matchMedia("(prefers-reduced-motion: reduce)").matches);
-  const rows = depthFirst((view === "all" ? data?.trace.spans : data?.path) ?? []).slice(0, MAX_ROWS);
+  const rows = depthFirst((view === "all" ? data?.trace.spans.map(titled) : data?.path) ?? []).slice(0, MAX_ROWS);
   const hasNext = step + 1 < rows.length;
   useEffect(() => {
     const timer = isPlaying && hasNext ? setTimeout(() => setStep(step + 1), STEP_DELAY) : undefined;
