@@ -14,6 +14,7 @@ mod backup_schedule;
 mod bare;
 mod bus;
 mod careless;
+mod cause_annotation;
 mod certificates;
 mod clients;
 mod command_roots;

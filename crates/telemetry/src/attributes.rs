@@ -23,6 +23,8 @@ pub const IMAGE: &str = "container.image.name";
 
 /// How the API server determined a request's parent if the client sent none: `inferred`.
 pub const CAUSE: &str = "cause";
+/// On a request whose parent is an operator's span: the ID of the span that would be its parent otherwise.
+pub const INTENT: &str = "trireme.intent";
 
 /// Marks the sync that first reports a Pod as ready: `probe` if the Pod has a startup or readiness probe, else `start`.
 /// It is `rollout` on a reconciliation that reports a workload's rollout as complete.
@@ -95,6 +97,7 @@ pub const STORED: &[&str] = &[
     FINALIZERS,
     HTTP_STATUS,
     IMAGE,
+    INTENT,
     NAMESPACE,
     NODE,
     OBJECT,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"os"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +24,9 @@ const finalizer = "clients.trireme.test/board"
 // operator reconciles Greetings while it leads. The lease is short, since a killed leader's must expire first.
 func operator(config *rest.Config) {
 	ctrl.SetLogger(klog.Background())
+	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") != "" {
+		check("enable tracing", enableTracing(context.Background(), config))
+	}
 	kinds := runtime.NewScheme()
 	check("register the built-in kinds", scheme.AddToScheme(kinds))
 	addGreetings(kinds)
@@ -42,6 +46,7 @@ func operator(config *rest.Config) {
 		For(&Greeting{}).
 		Owns(&corev1.ConfigMap{}).
 		Complete(greeter{manager.GetClient()}))
+	check("observer", ctrl.NewControllerManagedBy(manager).For(&corev1.ConfigMap{}).Complete(observer{manager.GetClient()}))
 	check("run the manager", manager.Start(ctrl.SetupSignalHandler()))
 }
 
@@ -54,6 +59,9 @@ func (g greeter) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Resu
 	if err := g.Get(ctx, request.NamespacedName, &greeting); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
+	ctx, span := startSpan(ctx, "reconcile greeting", &greeting)
+	defer span.End()
+
 	if !greeting.DeletionTimestamp.IsZero() {
 		return ctrl.Result{}, g.finalize(ctx, &greeting)
 	}

@@ -7,11 +7,12 @@ use std::{
     process::{Command, Stdio},
 };
 
-use anyhow::ensure;
-use trireme_testkit::{Cluster, Options, kubectl};
+use anyhow::{Context as _, ensure};
+use serde_json::json;
+use trireme_testkit::{Cluster, Collector, Options, Span, kubectl, poll};
 
 use super::{directory, greetings};
-use crate::support::KillOnDrop;
+use crate::support::{KillOnDrop, LONG_TIMEOUT};
 
 /// Uses client-go as Kubernetes components do: only protobuf in both directions, an informer and leader election.
 #[test]
@@ -39,6 +40,91 @@ fn a_controller_runtime_controller_reconciles() -> anyhow::Result<()> {
         Ok(KillOnDrop(operator.spawn()?))
     })
     .map_err(|error| error.context(cluster.log("operator")))
+}
+
+/// The operator has the example of the guide, and an ordinary ServiceAccount.
+#[test]
+fn an_operator_has_its_own_spans_in_the_trace_of_an_apply() -> anyhow::Result<()> {
+    let example = include_str!("../../clients/go/tracing.go");
+    assert!(example.lines().count() < 40 && include_str!("../../../docs/guides/operators.md").contains(example));
+
+    let binary = build()?;
+    let collector = Collector::start()?;
+    let cluster = Cluster::up(Options::new(&format!("--only store,apiserver --otlp {}", collector.url())))?;
+    cluster.apply(greetings::CRD)?;
+    cluster.kubectl("wait --for=condition=Established crd/greetings.clients.trireme.test --timeout=120s")?.ok()?;
+    let kubeconfig = operator_kubeconfig(&cluster)?;
+
+    for streams_lists in [true, false] {
+        // The cache gets these objects from its list, and the later ones from its watch.
+        let (listed, watched) = (format!("listed-{streams_lists}"), format!("watched-{streams_lists}"));
+        apply_greeting(&cluster, &listed)?;
+
+        let log = std::fs::File::create(cluster.state().join("logs/operator.log"))?;
+        let mut operator = Command::new(&binary);
+        operator.arg("operator").arg(kubeconfig.path()).stdout(Stdio::null()).stderr(log);
+        operator.env("KUBE_FEATURE_WatchListClient", streams_lists.to_string());
+        operator.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url()).env("OTEL_SERVICE_NAME", "greeter");
+        let _operator = KillOnDrop(operator.env("OTEL_BSP_SCHEDULE_DELAY", "100").spawn()?);
+
+        let wait = |name| poll::until(name, LONG_TIMEOUT, || check_operator_spans(&collector.spans(), name));
+        wait(&listed).with_context(|| cluster.log("operator"))?;
+        apply_greeting(&cluster, &watched)?;
+        wait(&watched).with_context(|| cluster.log("operator"))?;
+    }
+
+    let stored = cluster.kubectl("get greetings,configmaps -o yaml --show-managed-fields")?.ok()?;
+    assert!(stored.contains("observedGeneration") && !stored.contains("traceparent"), "{stored}");
+    Ok(())
+}
+
+/// Applies a Greeting, and a ConfigMap that the operator only observes.
+fn apply_greeting(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
+    cluster.apply(&format!(
+        "{{apiVersion: v1, kind: List, items: [
+          {{apiVersion: clients.trireme.test/v1, kind: Greeting, metadata: {{name: {name}}}, spec: {{text: hello}}}},
+          {{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}-note}}}}]}}"
+    ))
+}
+
+/// Checks that the trace of [`apply_greeting`] has the operator's spans, with its writes below them.
+fn check_operator_spans(spans: &[Span], name: &str) -> anyhow::Result<()> {
+    let is_about_greeting = |span: &&Span| span.attributes.get("k8s.object.name").is_some_and(|it| it == name);
+    let mut requests = spans.iter().filter(is_about_greeting);
+    let apply = requests.find(|span| span.attributes.contains_key("trireme.part_of")).context("no apply")?;
+    let trace = Vec::from_iter(spans.iter().filter(|span| span.trace == apply.trace));
+
+    let observation = format!("observe {name}-note");
+    for (parent, child) in [
+        ("/greetings", "reconcile greeting"),
+        ("reconcile greeting", "/greetings/{name}"),
+        ("reconcile greeting", "/configmaps"),
+        ("reconcile greeting", "/greetings/{name}/status"),
+        ("/configmaps", observation.as_str()),
+    ] {
+        let parents = Vec::from_iter(trace.iter().filter(|span| span.name.ends_with(parent)).map(|span| &span.id));
+        let is_found = trace.iter().any(|span| span.name.ends_with(child) && parents.contains(&&span.parent));
+        ensure!(is_found, "no {child} below {parent} in {:?}", Vec::from_iter(trace.iter().map(|span| &span.name)));
+    }
+    Ok(())
+}
+
+/// A kubeconfig with the token of a ServiceAccount that may use only the operator's resources.
+fn operator_kubeconfig(cluster: &Cluster) -> anyhow::Result<tempfile::NamedTempFile> {
+    for command in [
+        "create serviceaccount greeter",
+        "create clusterrole greeter --verb=* --resource=greetings,greetings/status,configmaps,leases,events",
+        "create clusterrolebinding greeter --clusterrole=greeter --serviceaccount=default:greeter",
+    ] {
+        cluster.kubectl(command)?.ok()?;
+    }
+    let token = cluster.kubectl("create token greeter")?.ok()?;
+    let mut config = cluster.kubectl("config view --minify --flatten -o json")?.json()?;
+    config["users"][0]["user"] = json!({"token": token.trim()});
+
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, config.to_string())?;
+    Ok(file)
 }
 
 #[test]

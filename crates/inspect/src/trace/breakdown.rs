@@ -11,7 +11,7 @@ use super::outline::outline;
 use super::times::{self, ComponentTime, Slice};
 use super::tree::{Subject, Tree};
 use super::waits::{self, is_ongoing, is_wait};
-use super::{Span, end, gaps, is_command, lines, notes};
+use super::{Span, adopt_operator_requests, end, gaps, is_command, lines, notes};
 
 /// Unexplained time gets a line if it is longer than the total divided by this.
 const GAP_DIVISOR: u64 = 50;
@@ -86,6 +86,7 @@ impl Breakdown {
     /// of the slowest.
     pub(super) fn new(spans: &[Span], target: Option<Subject<'_>>, now: u64) -> Self {
         let mut spans = waits::resolve(spans, now);
+        adopt_operator_requests(&mut spans);
         spans.retain(|span| !is_command(span));
         let tree = Tree::new(&spans);
         let end = end::find(&tree, target);

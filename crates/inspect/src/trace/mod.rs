@@ -20,9 +20,11 @@ mod tree;
 mod waits;
 mod waterfall;
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 pub use trireme_history::{Span, sort_spans};
-use trireme_telemetry::attributes::{CAUSE, COMMAND, USER};
+use trireme_telemetry::attributes::{CAUSE, COMMAND, INTENT, USER};
 
 pub use self::breakdown::{Breakdown, Unblocker, WaitTime};
 pub use self::find::intent_trace_id;
@@ -48,9 +50,20 @@ fn is_write(span: &Span) -> bool {
     is_request(span) && !span.name.starts_with("GET ")
 }
 
-/// Whether the span is a request of an operator, or of another component that sends no trace context.
+/// Whether the span is a request of an operator, or of another component whose trace the API server has inferred.
 fn is_inferred(span: &Span) -> bool {
     span.attribute(CAUSE) == Some("inferred")
+}
+
+/// Moves the requests of an operator whose own spans are missing below the write that it reacted to. Only a collector
+/// gets an operator's spans.
+fn adopt_operator_requests(spans: &mut [Span]) {
+    let ids = HashSet::<String>::from_iter(spans.iter().map(|span| span.id.clone()));
+    for span in spans.iter_mut().filter(|span| !ids.contains(&span.parent)) {
+        if let Some(intent) = span.attribute(INTENT) {
+            span.parent = intent.to_owned();
+        }
+    }
 }
 
 /// In microseconds since the epoch.

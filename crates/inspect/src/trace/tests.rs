@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use trireme_telemetry::attributes::{
-    NAMESPACE, OBJECT, OPERATION, READY, RESOURCE, USER, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE,
+    CAUSE, INTENT, NAMESPACE, OBJECT, OPERATION, READY, RESOURCE, USER, WAIT_MESSAGE, WAIT_REASON, WAIT_STATE,
 };
 
 use super::tree::Subject;
@@ -312,4 +312,23 @@ fn a_controllers_queue_is_a_wait_and_an_unfinished_rollout_has_a_note() {
     let breakdown = trace.breakdown(None);
     assert_eq!(waits(&breakdown), ["web queue 2000000"]);
     assert!(breakdown.notes[0].starts_with("the trace ends before the statefulset web was complete"));
+}
+
+#[test]
+fn the_path_leads_through_an_operator_with_or_without_its_own_spans() {
+    let mut trace = Recording::default();
+    let apply = trace.request("", "POST greetings", "hello", 0);
+    let reconcile = trace.add([&apply, "greeter", "reconcile greeting"], 10..30, &[]);
+    let creation = trace.request(&reconcile, "POST pods", "a", 20);
+    let attributes = [(CAUSE, "inferred"), (INTENT, apply.as_str())];
+    trace.spans[2].attributes.extend(attributes.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    trace.run(&creation, "a", 30..100);
+
+    let with_operator = trace.breakdown(None);
+    assert!(with_operator.path.iter().any(|span| span.id == reconcile), "{:?}", with_operator.path);
+
+    trace.spans.remove(1);
+    let recorded = trace.breakdown(None);
+    assert_eq!((recorded.path[0].id.as_str(), recorded.total), (apply.as_str(), 110));
+    assert_eq!(with_operator.total, 110);
 }

@@ -9,7 +9,7 @@ use trireme_telemetry::attributes::{PART_OF, WAIT_MESSAGE, WEBHOOK, WEBHOOK_RESU
 use super::breakdown::{Breakdown, period};
 use super::times::WAITING;
 use super::waits::{is_ongoing, resolve};
-use super::{Span, now};
+use super::{Span, adopt_operator_requests, now};
 
 /// The minimum width of the time axis.
 const MIN_AXIS_WIDTH: usize = 20;
@@ -26,7 +26,8 @@ pub fn draw(spans: &[Span], width: usize, show_all: bool) -> String {
 /// Like [`draw`], with the breakdown that [`explain`](super::explain) has made of the spans.
 #[must_use]
 pub fn draw_breakdown(spans: &[Span], breakdown: &Breakdown, width: usize, show_all: bool) -> String {
-    let all = resolve(spans, now());
+    let mut all = resolve(spans, now());
+    adopt_operator_requests(&mut all);
     let visible = if show_all { &all } else { &breakdown.path };
     let axis = period(visible);
     let axis_width = width.saturating_sub(SERVICE_WIDTH + NAME_WIDTH + DURATION_WIDTH + 4).max(MIN_AXIS_WIDTH);

@@ -12,6 +12,7 @@ use trireme_service::endpoints;
 use trireme_service::tasks;
 
 use super::apply::{self, ApplyConfiguration};
+use super::cause_annotation::{self, AnnotatedChange, annotate};
 use super::create::NewObject;
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
@@ -70,7 +71,11 @@ impl Engine {
             "list" => {
                 let options = ListOptions::read(request)?;
                 let list = self.list_objects(context, &target, &options).await?;
-                Ok(ApiResponse::List(Box::new(self.list_to_requested_version(list).await?)))
+                let mut list = self.list_to_requested_version(list).await?;
+                if cause_annotation::is_requested(request) {
+                    list.items = list.items.iter().map(annotate).collect();
+                }
+                Ok(ApiResponse::List(Box::new(list)))
             }
             "watch" => {
                 if !self.gates.watch_list && request.rpc.is_none() {
@@ -79,6 +84,7 @@ impl Engine {
                 let options = ListOptions::read(request)?;
                 let mut watcher = self.watch_objects(context, &target, &options).await?;
                 watcher.flow_guard = self.limits.register_watch(request);
+                watcher.annotates_causes = cause_annotation::is_requested(request);
                 Ok(ApiResponse::Watch(Box::new(watcher)))
             }
             // Boxed, so that reads do not allocate and copy the much larger futures of writes.
@@ -142,7 +148,12 @@ impl Engine {
         if request.info.subresource == SCALE {
             return scale::response_object(&target.kind, &self.convert(&target.kind, &stored).await?);
         }
-        Ok(object_response(200, &target.kind, self.response_object(&target.kind, stored).await?))
+
+        let mut stored = self.to_requested_version(&target.kind, stored).await?;
+        if cause_annotation::is_requested(request) {
+            stored = annotate(&stored);
+        }
+        Ok(object_response(200, &target.kind, mutation::response_object(&target.kind, stored)))
     }
 
     async fn handle_create(
@@ -154,6 +165,9 @@ impl Engine {
         let options = WriteOptions::read(request, "CreateOptions")?;
         let decode = || -> Result<Value, Status> {
             let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
+            if cause_annotation::is_requested(request) {
+                cause_annotation::remove(&mut new);
+            }
             mutation::dedup_owners(context, &mut new, false);
             Ok(new)
         };
@@ -187,7 +201,11 @@ impl Engine {
         let body_target = target_of_body(target, request)?;
         let (mut change, options): (Box<dyn Change + '_>, _) =
             if options::media_type(&request.content_type) == apply::APPLY_MEDIA_TYPE {
-                let configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
+                let mut configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
+                // Otherwise the managed fields would list the annotation.
+                if cause_annotation::is_requested(request) {
+                    cause_annotation::remove(&mut configuration.desired);
+                }
                 let options = configuration.options.clone();
                 (Box::new(configuration), options)
             } else {
@@ -211,6 +229,15 @@ impl Engine {
         if subresource == SCALE {
             return self.update_scale(context, target, change, options).await;
         }
+
+        let mut annotated;
+        let change: &mut dyn Change = if cause_annotation::is_requested(request) {
+            annotated = AnnotatedChange::new(change, self.cached(target).as_deref());
+            &mut annotated
+        } else {
+            change
+        };
+
         let span = self.open_deferred_update_span(context, target, change).await;
         let update = self.update_object(context, target, subresource, change, options, RunAdmission::Yes);
         let updated = update.instrument(span).await?;

@@ -6,6 +6,7 @@
 
 mod apply;
 pub(crate) mod audit;
+mod cause_annotation;
 mod causes;
 mod change_feed;
 pub(crate) mod commands;
@@ -51,6 +52,7 @@ mod versions;
 mod watch;
 mod write_op;
 
+pub(crate) use cause_annotation::annotate;
 pub(crate) use delete::check_preconditions;
 pub(crate) use engine::Engine;
 pub(crate) use memory::BodyReservation;

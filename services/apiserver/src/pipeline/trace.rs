@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 use tracing::Span;
 use trireme_history::{GROUP, TRACES};
 use trireme_telemetry::attributes::{
-    CAUSE, CLIENT, HTTP_METHOD, HTTP_ROUTE, NAMESPACE, OBJECT, RESOURCE, RPC_METHOD, RPC_SERVICE, RPC_SYSTEM, URL_PATH,
-    USER, USER_AGENT,
+    CAUSE, CLIENT, HTTP_METHOD, HTTP_ROUTE, INTENT, NAMESPACE, OBJECT, RESOURCE, RPC_METHOD, RPC_SERVICE, RPC_SYSTEM,
+    URL_PATH, USER, USER_AGENT,
 };
 use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _, TraceParent};
 
@@ -49,6 +49,9 @@ impl Engine {
         if parent != Parent::Root || !writes_objects(request) || !may_be_controller(user) {
             context.trace.set_span(&span, Origin::Client);
             return span;
+        }
+        if let Some(caller) = link {
+            context.trace.untrusted_parent.get_or_init(|| caller);
         }
         let existing = self.cached_object(request);
         let previous = existing.as_ref().and_then(|stored| stored.cause.as_deref());
@@ -99,7 +102,7 @@ impl Engine {
         self.cached(&self.target(&request.info).ok().filter(|target| !target.name.is_empty())?)
     }
 
-    fn cached(&self, target: &Target) -> Option<Arc<Stored>> {
+    pub(super) fn cached(&self, target: &Target) -> Option<Arc<Stored>> {
         self.cache.get(&target.kind.storage, &self.key(&target.kind, &target.namespace, &target.name))
     }
 
@@ -130,13 +133,26 @@ impl Engine {
 fn attach_to_cause(context: &Context, span: &Span, inferred: Option<Cause>) {
     let origin = match inferred.and_then(|cause| Some((cause.intent?, cause.intent_time))) {
         Some((intent, time)) => {
-            span.join(intent);
+            join_intent(context, span, intent);
             span.attribute(CAUSE, "inferred");
             Origin::Inferred(time)
         }
         None => Origin::Unattributed,
     };
     context.trace.set_span(span, origin);
+}
+
+/// Joins the trace of an inferred intent, below the caller's own span if that is in this trace. The caller thus chooses
+/// its place in a trace, but never the trace.
+fn join_intent(context: &Context, span: &Span, intent: TraceParent) {
+    match context.trace.untrusted_parent.get() {
+        Some(caller) if caller.trace_id() == intent.trace_id() && caller.sampled() && intent.sampled() => {
+            span.join(*caller);
+            // The recorder does not get the caller's span, so its readers need another way to the intent.
+            span.attribute(INTENT, intent.span_id().to_string());
+        }
+        _ => span.join(intent),
+    }
 }
 
 /// Describes the request using OpenTelemetry's semantic conventions.

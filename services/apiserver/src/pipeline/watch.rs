@@ -53,6 +53,8 @@ pub(crate) enum WatchItem {
 pub(crate) struct Watcher {
     /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
+    /// Whether the client reads causes [as an annotation](super::cause_annotation).
+    pub(crate) annotates_causes: bool,
     head_rx: watch::Receiver<Head>,
     buffer: VecDeque<WatchItem>,
     events: queue::Receiver,
@@ -143,6 +145,7 @@ impl Watcher {
     fn new(kind: Arc<Kind>, cache: &Cache, deadline: Instant) -> Self {
         Self {
             kind,
+            annotates_causes: false,
             head_rx: cache.watch_head(),
             buffer: VecDeque::new(),
             events: queue::channel().1,

@@ -16,7 +16,7 @@ use super::accept::Format;
 use super::encode::{self, EncodeOptions};
 use super::{event_cache, protobuf, stall};
 use crate::cache::Change;
-use crate::pipeline::{ObjectBody, WatchItem, Watcher};
+use crate::pipeline::{ObjectBody, WatchItem, Watcher, annotate};
 use crate::types::Context;
 
 /// Lines that are ready together are sent in one chunk, up to this size.
@@ -82,16 +82,20 @@ pub(super) fn messages(
 
 /// Encodes one item. Watchers that requested the same encoding share the bytes.
 fn encode_item(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, first: &mut bool) -> Bytes {
-    let mut encode = || {
+    let mut encode = |item: &WatchItem| {
         let mut out = Vec::new();
         write_event(watcher, item, options, first, &mut out);
         Bytes::from(out)
     };
     match item {
-        WatchItem::Event(change, stored) => {
-            event_cache::get_or_encode(*change, stored, &watcher.kind, &options.encoding, encode)
+        // These bytes must not reach the cache, from which other clients are served.
+        WatchItem::Event(change, stored) if watcher.annotates_causes => {
+            encode(&WatchItem::Event(*change, annotate(stored)))
         }
-        _ => encode(),
+        WatchItem::Event(change, stored) => {
+            event_cache::get_or_encode(*change, stored, &watcher.kind, &options.encoding, || encode(item))
+        }
+        _ => encode(item),
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Trace {
     pub(crate) is_compact: bool,
     /// The root span of the user's command that has sent the request.
     pub(crate) command: OnceLock<TraceParent>,
+    /// The `traceparent` of a controller that may not choose its trace.
+    pub(crate) untrusted_parent: OnceLock<TraceParent>,
 }
 
 /// What a request reveals of the kubectl or Helm command that has sent it.

@@ -26,6 +26,7 @@ const USER = "enduser.id";
 const OPERATION = "trireme.operation";
 const NAMESPACE = "k8s.namespace.name";
 const OBJECT = "k8s.object.name";
+const INTENT = "trireme.intent";
 const WAIT_MESSAGE = "trireme.wait.message";
 const NODE_SERVICES = ["kubelet", "simulator", "proxy", "network", "local-path", "runtime"];
 
@@ -60,7 +61,8 @@ function depthFirst(spans: Span[]): [Span, number][] {
   const ids = new Set(spans.map((span) => span.id));
   const children = new Map<string, Span[]>();
   for (const span of spans) {
-    const parent = ids.has(span.parent) ? span.parent : "";
+    // The recorder does not have an operator's own spans, so its requests go below the write that it reacted to.
+    const parent = [span.parent, span.attributes?.[INTENT]].find((id) => id !== undefined && ids.has(id)) ?? "";
     children.set(parent, [...(children.get(parent) ?? []), span]);
   }
   const visit = (parent: string, depth: number): [Span, number][] =>
