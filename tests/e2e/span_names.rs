@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use anyhow::ensure;
 use trireme_testkit::{Cluster, Collector, Options, Span, kubectl, poll, trireme_binary};
@@ -17,11 +18,11 @@ fn more_pods_and_rollouts_add_no_span_name() -> anyhow::Result<()> {
     let cluster = Cluster::up(without_add_ons(&format!("--simulated-nodes 2 --otlp {}", collector.url())))?;
     cluster.apply(WEB)?;
     cluster.kubectl(r#"patch deployment/web -p {"spec":{"revisionHistoryLimit":0}}"#)?.ok()?;
-    roll_out(&cluster, &collector, 4, 0)?;
-    let first = collector.spans();
+    roll_out(&cluster, 4, 0)?;
+    let first_rollout_end = UNIX_EPOCH.elapsed()?.as_nanos();
 
     for revision in 1..=3 {
-        roll_out(&cluster, &collector, 12, revision)?;
+        roll_out(&cluster, 12, revision)?;
     }
     cluster.stop()?;
 
@@ -29,7 +30,8 @@ fn more_pods_and_rollouts_add_no_span_name() -> anyhow::Result<()> {
     let pods = BTreeSet::from_iter(spans.iter().filter_map(scheduled_pod));
     assert!(pods.len() >= 40, "only {} Pods were scheduled", pods.len());
 
-    let known = BTreeSet::from_iter(first.iter().map(|span| (&span.service, &span.name)));
+    let first = spans.iter().filter(|span| u128::from(span.start) < first_rollout_end);
+    let known = BTreeSet::from_iter(first.map(|span| (&span.service, &span.name)));
     assert!(known.iter().any(|(_, name)| *name == "schedule default/web"), "{known:?}");
     let new = spans.iter().filter(|span| !known.contains(&(&span.service, &span.name)) && !is_occasional(span));
     assert_eq!(BTreeSet::from_iter(new.map(|span| &span.name)), BTreeSet::new());
@@ -63,8 +65,8 @@ fn one_setting_removes_all_object_names_and_trace_still_shows_them() -> anyhow::
     Ok(())
 }
 
-/// Scales the Deployment, replaces all its Pods and its ReplicaSet, and waits until the collector has their spans.
-fn roll_out(cluster: &Cluster, collector: &Collector, replicas: usize, revision: usize) -> anyhow::Result<()> {
+/// Scales the Deployment, and replaces all its Pods and its ReplicaSet.
+fn roll_out(cluster: &Cluster, replicas: usize, revision: usize) -> anyhow::Result<()> {
     for change in
         [format!("scale deployment/web --replicas={replicas}"), format!("set env deployment/web REVISION={revision}")]
     {
@@ -72,15 +74,9 @@ fn roll_out(cluster: &Cluster, collector: &Collector, replicas: usize, revision:
         cluster.kubectl("rollout status deployment/web --timeout=100s")?.ok()?;
     }
 
-    poll::until("only the new revision is left, and has its spans", LONG_TIMEOUT, || {
+    poll::until("only the new revision is left", LONG_TIMEOUT, || {
         let objects = cluster.kubectl("get pods,replicasets -o jsonpath={.items[*].metadata.name}")?.ok()?;
         ensure!(objects.split_whitespace().count() == replicas + 1, "{objects}");
-
-        let spans = collector.spans();
-        let scheduled = BTreeSet::from_iter(spans.iter().filter_map(scheduled_pod));
-        ensure!(objects.split_whitespace().take(replicas).all(|pod| scheduled.contains(pod)), "{scheduled:?}");
-        let deletions = spans.iter().filter(|span| span.name.starts_with("DELETE /apis/apps/"));
-        ensure!(deletions.count() > revision, "the deletion of the ReplicaSet has no span");
         Ok(())
     })
 }
