@@ -1,7 +1,7 @@
 //! Stores of three and five members survive the loss of a minority.
 
 use anyhow::{Context as _, bail};
-use trireme_testkit::{Cluster, Options, poll};
+use trireme_testkit::{Cluster, Collector, Options, poll};
 use trireme_tests::history::History;
 
 use crate::{
@@ -25,6 +25,35 @@ fn a_dead_leader_is_replaced_and_loses_nothing() -> anyhow::Result<()> {
         cluster.start()?;
     }
     history.verify().map(|_| ())
+}
+
+#[test]
+fn an_election_is_one_span() -> anyhow::Result<()> {
+    let collector = Collector::start()?;
+    let cluster = Cluster::up(Options::new(&format!("--only store --store-members 3 --otlp {}", collector.url())))?;
+    poll::until("all members know the leader", LONG_TIMEOUT, || {
+        let unaware = (1..=3).find(|n| !cluster.log(&format!("store-{n}")).contains("leader elected"));
+        unaware.map_or(Ok(()), |n| bail!("store-{n} does not"))
+    })?;
+
+    let old = format!("store-{}", leader(&cluster, 3)?);
+    cluster.kill(&old)?;
+    let election = poll::until("the span of the election", LONG_TIMEOUT, || {
+        // While the cluster was starting, the old leader may have succeeded itself.
+        let replaces_old = |span: &trireme_testkit::Span| {
+            span.attributes.get("raft.leader.old") == Some(&old) && span.attributes["raft.leader.new"] != old
+        };
+        collector.spans().into_iter().find(replaces_old).with_context(|| format!("{:?}", collector.spans()))
+    })?;
+    cluster.stop()?;
+
+    let (term, new) = (&election.attributes["raft.term"], &election.attributes["raft.leader.new"]);
+    assert_eq!((election.service.as_str(), election.name.as_str()), ("store", "raft.election"));
+    assert!(cluster.log(new).contains(&format!("term={term}")), "{election:?}");
+    // A vote is synced to disk, so an election takes longer than an empty span's microsecond.
+    assert!(election.end - election.start > 1000, "{election:?}");
+    assert_eq!(collector.spans().iter().filter(|span| span.attributes.get("raft.term") == Some(term)).count(), 1);
+    Ok(())
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Opening spans under an explicit parent.
 
 use std::borrow::Cow;
+use std::ops::Range;
+use std::time::SystemTime;
 
-use opentelemetry::trace::{SpanId, SpanKind, Status, TraceContextExt, TraceId};
+use opentelemetry::trace::{Span as _, SpanId, SpanKind, Status, TraceContextExt, TraceId, Tracer as _};
 use opentelemetry::{Context, KeyValue, Value};
 use tracing_opentelemetry::{OpenTelemetrySpanExt, SetParentError};
 
@@ -131,6 +133,14 @@ impl Builder {
     pub fn attribute(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.attributes.push(KeyValue::new(key, value));
         self
+    }
+
+    /// Records the span as the root of a new trace, for work that is already over. The parent and links do not apply.
+    pub fn record_root(self, time: Range<SystemTime>) {
+        let Some(tracer) = step::TRACER.get() else { return };
+        let builder = tracer.span_builder(self.name).with_kind(self.kind.to_otel()).with_attributes(self.attributes);
+        let mut span = builder.with_start_time(time.start).start_with_context(tracer, &Context::new());
+        span.end_with_timestamp(time.end);
     }
 
     /// Starts the span. It ends when the last clone of it is dropped.

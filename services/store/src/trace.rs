@@ -1,8 +1,10 @@
 //! The store's spans: `kv.Txn` → `raft.propose` → `raft.replicate` → `mvcc.apply` → `bus.publish`.
 //!
 //! Only writes in a sampled trace have spans. The context travels in the log with the command, so every member finds
-//! the parent.
+//! the parent. An election is a trace of its own.
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use tracing::Span;
 use trireme_telemetry::{Hop, Kind, Step, TraceParent, detail};
@@ -31,6 +33,17 @@ pub(crate) fn replicate_span<'a>(peer: &str, parents: impl Iterator<Item = &'a A
 /// The span for applying one command.
 pub(crate) fn apply_span(parent: &str) -> Step {
     Step::below(TraceParent::parse(parent), "mvcc.apply", Kind::Internal)
+}
+
+/// Records an election that this member has won. It knows no old leader if it has seen none since it started.
+pub(crate) fn record_election(time: Range<SystemTime>, term: u64, old_leader: Option<&str>, new_leader: &str) {
+    let mut span = trireme_telemetry::span("raft.election")
+        .attribute("raft.term", i64::try_from(term).unwrap_or(i64::MAX))
+        .attribute("raft.leader.new", new_leader.to_owned());
+    if let Some(old_leader) = old_leader {
+        span = span.attribute("raft.leader.old", old_leader.to_owned());
+    }
+    span.record_root(time);
 }
 
 /// A span's traceparent; empty if it is not sampled.

@@ -26,27 +26,6 @@ impl Node {
         }
     }
 
-    /// Logs leader changes.
-    pub(super) async fn log_leader_changes(self) {
-        let mut metrics = self.raft().server_metrics();
-        let mut last = (None, 0);
-        loop {
-            let Ok(current) = metrics.wait_for(|m| (m.current_leader, m.vote.leader_id.term) != last).await.map(|m| {
-                let name = |id: u64| m.membership_config.membership().get_node(&id).map(|node| node.name.clone());
-                (m.current_leader, m.vote.leader_id.term, m.current_leader.and_then(name))
-            }) else {
-                return;
-            };
-            if let Some(leader) = &current.2 {
-                metrics::counter!("etcd_server_leader_changes_seen_total").increment(1);
-                tracing::info!(leader, term = current.1, "leader elected");
-            } else if last.0.is_some() {
-                tracing::warn!(term = current.1, "there is no leader");
-            }
-            last = (current.0, current.1);
-        }
-    }
-
     fn create_started_marker(&self) {
         if let Some(marker) = self.0.settings.started_marker.as_ref().filter(|marker| !marker.exists())
             && let Err(error) = std::fs::write(marker, "")

@@ -7,6 +7,7 @@ mod execute;
 mod forwarder;
 mod frame;
 mod init;
+mod leadership;
 mod leadership_transfer;
 mod lease_ttl;
 mod log;
@@ -212,7 +213,7 @@ impl Node {
         tasks.spawn_until_shutdown("rollback", OnPanic::Shutdown, node.clone().catch_up_reverted_members());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
         tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().compact_log());
-        tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().log_leader_changes());
+        tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().report_leader_changes());
         tasks.spawn_until_shutdown("founder", OnPanic::Shutdown, node.clone().propose_incarnation());
         Ok(node)
     }
