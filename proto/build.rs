@@ -34,6 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let builder = builder.type_attribute(".trireme.multiplex", "#[non_exhaustive]");
         let builder = builder.message_attribute(".trireme.writes", "#[non_exhaustive]");
         let builder = builder.message_attribute(".trireme.agent", "#[non_exhaustive]");
+        let builder = builder.message_attribute(".trireme.actors", "#[non_exhaustive]");
         builder.message_attribute(".trireme.spans", "#[non_exhaustive]")
     };
     builder().compile_fds(descriptors.clone())?;

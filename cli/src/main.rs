@@ -104,6 +104,8 @@ enum Command {
     History(inspect::history::Options),
     /// Lists requests to the API server.
     Audit(inspect::audit::Options),
+    /// Shows each service's actors with their mailboxes, rates and restarts, or crashes one.
+    Actors(inspect::actors::Options),
     /// Saves a cluster's logs, objects, diagnoses, history and traces in a directory, without secrets.
     Dump(inspect::dump::Options),
     /// Prints and opens a one-time link to the web console.
@@ -197,6 +199,7 @@ fn main() -> ExitCode {
         Command::Trace(options) => inspect::trace::run(&options),
         Command::History(options) => inspect::history::run(&options),
         Command::Audit(options) => inspect::audit::run(&options),
+        Command::Actors(options) => inspect::actors::run(&options),
         Command::Dump(options) => inspect::dump::run(&options),
         Command::Console(options) => inspect::console::run(&options),
         Command::Mcp(options) => mcp::run(&options),

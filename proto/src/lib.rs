@@ -62,6 +62,13 @@ pub mod trireme {
             pub const QUOTA_EXEMPT: &str = "exempt";
         }
     }
+    /// The statistics of the store's actors.
+    pub mod actors {
+        /// Version 1.
+        pub mod v1 {
+            tonic::include_proto!("trireme.actors.v1");
+        }
+    }
     /// The collection of the store's spans.
     pub mod spans {
         /// Version 1.

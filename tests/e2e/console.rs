@@ -26,6 +26,12 @@ fn the_console_works_in_chromium() -> anyhow::Result<()> {
     playwright("console.spec", &cluster.state(), &cluster.kubeconfig(), cluster.kubectl_command(&[]).get_program())
 }
 
+#[test]
+fn the_page_of_actors_agrees_with_the_metrics() -> anyhow::Result<()> {
+    let cluster = Cluster::up(Options::new("--set apiserver.enable-faults=true"))?;
+    playwright("actors.spec", &cluster.state(), &cluster.kubeconfig(), cluster.kubectl_command(&[]).get_program())
+}
+
 /// The test has a network of its own, so the default ports are free.
 #[test]
 fn the_console_works_on_kubernetes() -> anyhow::Result<()> {

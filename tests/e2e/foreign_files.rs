@@ -95,6 +95,7 @@ const HARMLESS: [(&str, &[&str]); 4] = [
             "trace",
             "history",
             "audit",
+            "actors",
             "console",
             "mcp",
             "completions",

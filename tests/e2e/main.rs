@@ -4,6 +4,7 @@
 //! setup` installs. `cargo xtask e2e` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
+mod actors;
 mod addons;
 mod advisories;
 mod agent;

@@ -1,5 +1,6 @@
 //! The commands that explain any cluster.
 
+pub(crate) mod actors;
 pub(crate) mod audit;
 pub(crate) mod console;
 pub(crate) mod diagnosis_text;

@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run a cluster", &["up", "status", "list", "down", "delete", "image", "kubeconfig", "config"]),
+    ("Run a cluster", &["up", "status", "actors", "list", "down", "delete", "image", "kubeconfig", "config"]),
     ("Find out what happened", &["why", "trace", "history", "audit", "console", "dump", "mcp"]),
     ("Test", &["test", "fork", "envtest"]),
     ("Protect data", &["backup", "restore", "rotate-keys"]),

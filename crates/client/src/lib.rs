@@ -21,6 +21,7 @@
 //! - Losing a lease pauses work; nothing here exits the process.
 //! - Reconcilers do not handle traces or fences, which are task-local ([`context`]).
 
+mod actors;
 mod api;
 mod client;
 pub mod clock;

@@ -102,11 +102,11 @@ pub struct Pool(std::sync::Arc<dyn Sender>);
 
 /// Hides the client's type, so that its users do not compile its destructor either.
 trait Sender: Send + Sync + std::fmt::Debug {
-    fn send(&self, request: Request<Full<Bytes>>) -> legacy::ResponseFuture;
+    fn send(&self, request: Request<Body>) -> legacy::ResponseFuture;
 }
 
-impl Sender for Client<HttpsConnector, Full<Bytes>> {
-    fn send(&self, request: Request<Full<Bytes>>) -> legacy::ResponseFuture {
+impl Sender for Client<HttpsConnector, Body> {
+    fn send(&self, request: Request<Body>) -> legacy::ResponseFuture {
         self.request(request)
     }
 }
@@ -123,6 +123,11 @@ impl Pool {
 
     /// Sends a request.
     pub fn request(&self, request: Request<Full<Bytes>>) -> legacy::ResponseFuture {
+        self.0.send(request.map(|body| body.map_err(|never| match never {}).boxed_unsync()))
+    }
+
+    /// Sends a request whose body may be a stream.
+    pub fn stream(&self, request: Request<Body>) -> legacy::ResponseFuture {
         self.0.send(request)
     }
 }

@@ -93,6 +93,7 @@ impl Launcher {
             Err(error) => return report_startup_error(self.name, &error.into()),
         };
         log_panics();
+        crate::actor::report::set_process(self.name, instance);
         if let Err(error) = crate::limits::raise_open_file_limit() {
             tracing::warn!(%error, "failed to raise the open file limit");
         }

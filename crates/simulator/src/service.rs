@@ -43,6 +43,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "kubelet")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
 
     // There is no default address, since several simulators may share a machine.
     let registered = context.health.add_manual_check("nodes", Scope::Ready);

@@ -90,6 +90,7 @@ pub const RECORDED: [&str; 11] =
 /// The attributes that the recorder stores. Others, such as a client's address, are not for everyone who may read an
 /// object.
 pub const STORED: &[&str] = &[
+    crate::actor::ATTRIBUTE,
     CAUSE,
     COMMAND,
     CONDITION,

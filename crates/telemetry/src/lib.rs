@@ -21,6 +21,7 @@
 //! - Spans are exported from a separate thread through a bounded queue that drops when full, so callers never wait.
 //! - Correctness does not depend on this crate: a process that never calls [`init`] behaves the same.
 
+pub mod actor;
 pub mod attributes;
 mod cause;
 pub mod command;

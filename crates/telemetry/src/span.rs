@@ -156,7 +156,7 @@ impl Builder {
         }
         // An unsampled remote parent makes this span unsampled too.
         let is_sampled = !matches!(self.parent, Parent::Remote(parent) if !parent.sampled());
-        for attribute in self.attributes.into_iter().filter(|_| is_sampled) {
+        for attribute in self.attributes.into_iter().chain(crate::actor::attribute()).filter(|_| is_sampled) {
             span.set_attribute(attribute.key, attribute.value);
         }
         for link in self.links.into_iter().filter(|_| is_sampled) {

@@ -22,7 +22,7 @@ pub struct Step {
     /// `None` if the trace is not recorded.
     record: Option<Record>,
     min_duration: Duration,
-    started: Instant,
+    pub(crate) started: Instant,
 }
 
 /// What is needed to build a step's span.

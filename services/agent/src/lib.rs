@@ -6,6 +6,7 @@
 //! | `supervisor` | the actor that adopts, restarts and replaces processes |
 //! | `operations` | the gRPC API on the Unix socket, and the task that follows the cluster's specification |
 //! | `backups` | the actor that takes scheduled backups |
+//! | `actors` | reports the agent's actors to the API server |
 //! | `watch` | notices a new plan, and changes to the specification |
 //! | `logs`, `certificates` | rotation and renewal |
 //! | `upkeep` | restores firewall rules and images |
@@ -21,6 +22,7 @@
 //! - An agent without a plan exits and leaves the processes alone, so a state directory can be moved or deleted.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test removes its own files"))]
 
+mod actors;
 mod backups;
 mod certificates;
 mod failover;

@@ -23,10 +23,11 @@ use trireme_machine::{
 use trireme_service::{
     CommonArgs, Context, Launcher,
     health::{Flag, Scope},
+    tasks::OnPanic,
 };
 
 use crate::{
-    NAME, backups, certificates, failover, logs,
+    NAME, actors, backups, certificates, failover, logs,
     operations::Operations,
     peers::{self, Meetings},
     supervisor::{Outcome, Reconcile, Supervisor},
@@ -101,6 +102,8 @@ async fn serve(mut plan: PlanReader<'_>, context: &Context, on_start: impl FnOnc
     }
     let supervisor = Supervisor::start(processes.clone());
     backups::start(state.clone(), &context.tasks);
+    let report_actors = actors::report(processes.clone(), context.tasks.clone().into());
+    context.tasks.spawn_until_shutdown("credentials for reports", OnPanic::Log, report_actors);
     let for_upkeep = state.clone();
     context.tasks.supervise("upkeep", move || upkeep::run(for_upkeep.clone()));
     let operations = Operations::start(state, &settings, &context.tasks);

@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_kinds::Registry;
 use trireme_service::tasks::Tasks;
 
+use crate::actors::Actors;
 use crate::aggregation::Aggregation;
 use crate::allocator::Allocator;
 use crate::config::Config;
@@ -22,7 +23,7 @@ use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
 /// Installs the engine's components and starts the bootstrap controllers, which stop when `shutdown_requested` is
-/// cancelled. Returns the handler for streams to Pods.
+/// cancelled. Returns the handler for streams to Pods and for queries about actors.
 pub(crate) fn install_components(
     engine: &Engine,
     config: &Arc<Config>,
@@ -100,5 +101,6 @@ pub(crate) fn install_components(
             ready.mark_roles_ready();
         }
     })?;
-    Ok(Some(Arc::new(handler)))
+    let actors = Actors::new(engine.clone(), config.clone(), replica_name, tasks.shutdown().clone(), Arc::new(handler));
+    Ok(Some(Arc::new(actors)))
 }

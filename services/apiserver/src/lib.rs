@@ -31,6 +31,7 @@
 //! | `subresources` | binding, eviction, logs, exec and proxies | |
 //! | `fork` | loads the objects of a fork | |
 //! | `checks`, `controllers` | health checks and bootstrap controllers | one task per controller |
+//! | `actors` | passes a query about actors to the other processes, and merges their responses | one stream per process |
 //! | `assembly`, `shutdown_delay`, `server` | wiring, startup and graceful shutdown | |
 //!
 //! A module imports only those above it or to its left, except in tests. A lower module reaches a higher one through a
@@ -40,6 +41,7 @@
 //! immutable snapshots; a write is one store transaction, conditional on the version that was read and on the writer's
 //! shard lease, if it has one.
 
+mod actors;
 mod admission;
 mod advertise;
 mod aggregation;

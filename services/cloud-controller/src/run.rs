@@ -32,6 +32,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "cloud-controller-manager")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let services = Informer::<Service>::builder(&client).start(&tasks);
     let nodes = Informer::<Node>::builder(&client).start(&tasks);
     let provider = match args.cloud_provider {

@@ -9,6 +9,7 @@
 //! | `assets` | the embedded files |
 //! | `proxy` | Kubernetes' API, with its streams |
 //! | `streams` | a page's watches and logs, on one WebSocket |
+//! | `actors` | the services' actors, with the console's own |
 //! | `inspect` | diagnoses and traces, from `trireme-inspect` |
 //!
 //! Invariants:
@@ -16,6 +17,7 @@
 //! - A session's token is in a header, never in a cookie: browsers send cookies to every port of a host, and with the
 //!   requests of other sites.
 
+mod actors;
 mod assets;
 mod guard;
 mod inspect;

@@ -25,7 +25,7 @@ use trireme_telemetry::{Kind, Parent, span};
 use crate::login::{self, Receiver};
 use crate::response::{self, Request, Response, upstream_error};
 use crate::sessions::{CreateLink, End, Find, Redeem, Session, Sessions};
-use crate::{assets, guard, inspect, proxy, streams};
+use crate::{actors, assets, guard, inspect, proxy, streams};
 
 const MAX_CONNECTIONS: usize = 1024;
 /// For a request's head, and between requests.
@@ -132,6 +132,14 @@ impl Console {
                 Ok(response::json(&json!({"user": user, "namespace": api.namespace, "cluster": api.cluster_name()})))
             }
             (&Method::GET, "console", "streams") => streams::accept(self.authenticate(&request).await?, request),
+            (&Method::GET, "console", "actors") => {
+                let session = self.authenticate(&request).await?;
+                Ok(response::json(&actors::read(&session).await?))
+            }
+            (&Method::POST, "console", "actors/crash") => {
+                let session = self.authenticate(&request).await?;
+                Ok(response::json(&actors::crash(&session, uri.query().unwrap_or_default()).await?))
+            }
             (&Method::GET, "console", route) => {
                 let session = self.authenticate(&request).await?;
                 let span =

@@ -101,6 +101,7 @@ async fn run_with(
     let reachable = context.health.add_manual_check("apiserver", Scope::Ready);
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
     publishers.into_iter().for_each(|publisher| publisher.start(&context, &client));

@@ -35,6 +35,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "kube-dns")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let informers = Informers::start(&client, args.pod_names == PodNames::Verified, &tasks);
     let writer = ZoneWriter::start(&informers.slices, &tasks);
 

@@ -139,6 +139,7 @@ async fn run_with_agent(context: Context, mut config: Config, agent_command: Vec
     let api = match &client {
         Some(client) => {
             client.record_spans(&tasks);
+            client.report_actors(&tasks);
             Live::api(client, &config.node_name, &tasks)
         }
         None => Standalone::api(),

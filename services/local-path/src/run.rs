@@ -40,6 +40,7 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-local-path")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let claims = Informer::<PersistentVolumeClaim>::builder(&client).start(&tasks);
     let volumes = Informer::<PersistentVolume>::builder(&client).start(&tasks);
     let classes = Informer::<StorageClass>::builder(&client).start(&tasks);

@@ -31,6 +31,7 @@ pub fn main() -> ExitCode {
 async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-metrics-server")?)?;
     let tasks = Tasks::from(context.tasks.clone());
+    client.report_actors(&tasks);
     let nodes = Informer::<Node>::dynamic(&client, &ApiResource::of::<core::Node>()).start(&tasks);
     let pods = Informer::<Pod>::dynamic(&client, &ApiResource::of::<core::Pod>());
     let pods = pods.fields("status.phase=Running").start(&tasks);

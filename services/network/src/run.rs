@@ -40,6 +40,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-network")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let nodes = Informer::<Node>::builder(&client).transform(strip_unused_fields).start(&tasks);
     let ready = context.health.add_manual_check("pod-network", Scope::Ready);
 

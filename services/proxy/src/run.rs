@@ -70,6 +70,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "kube-proxy")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let node_name = args.node_name()?;
 
     let services = Informer::<Service>::builder(&client).labels(SELECTOR).start(&tasks);

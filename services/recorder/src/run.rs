@@ -39,6 +39,7 @@ pub fn main() -> ExitCode {
 
 async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-recorder")?)?;
+    client.report_actors(&context.tasks.clone().into());
     let db = Db::new(Database::open(&args.database, SERVICE)?);
     let front_proxy = FrontProxy::new(&args.aggregation)?;
     let client_ca = args.client_ca_file.as_deref().map(CaBundle::from_file).transpose()?;

@@ -68,6 +68,7 @@ async fn run_with(
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
+    client.report_actors(&tasks);
     let reachable = context.health.add_manual_check("apiserver", Scope::Ready);
     reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;

@@ -225,6 +225,11 @@ fn history() -> Rows {
         ),
         ("Read the audit log", vec![get(format!("{HISTORY}/auditlogs/apiserver?limit=1"))]),
         ("Add spans to a trace", vec![spans.with(["Content-Type: application/x-protobuf"])]),
+        ("Read the statistics of all actors", vec![get("/metrics?view=actors&service=scheduler")]),
+        (
+            "Report the actors of a replica",
+            vec![Request { method: "POST", ..get("/debug/actors/stream") }.or_status(400)],
+        ),
         (
             "Add audit records, or call the recorder and the metrics server as any user",
             vec![
@@ -279,6 +284,7 @@ fn other_listeners() -> Rows {
                 store("trireme.store.v1.Store/ReadIndex"),
                 store("trireme.multiplex.v1.Multiplex/Calls").with_invalid_message(),
                 store("trireme.spans.v1.Spans/Take"),
+                store("trireme.actors.v1.Actors/Query"),
             ],
         ),
         (

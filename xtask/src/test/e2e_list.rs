@@ -6,7 +6,8 @@ const NEED_MORE_TOOLS: [&str; 6] =
     ["addons::registry", "application", "clients::go", "console", "devices", "node_paths"];
 
 /// Modules and tests that take too much CPU time for what they add to the tests of CI.
-const EXPENSIVE: [&str; 24] = [
+const EXPENSIVE: [&str; 25] = [
+    "actors::crashes",
     "careless::no_sequence_breaks_the_model",
     "config",
     "csi",

@@ -138,6 +138,7 @@ impl Executor {
             .attribute("trireme.key", work.key.to_string())
             .start();
         trireme_telemetry::discard_if_idle(&span);
+        span.attribute(trireme_telemetry::actor::ATTRIBUTE, format!("controller {}", self.name));
         span
     }
 

@@ -5,7 +5,7 @@ mod grpc_stub;
 mod grpc_watch;
 mod grpc_writes;
 mod interface;
-mod json_lines;
+pub(crate) mod json_lines;
 pub(crate) mod rest;
 
 pub use crate::compat::transport::*;

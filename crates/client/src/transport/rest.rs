@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use trireme_machinery::codec::deep;
 use trireme_machinery::gvk;
 use trireme_machinery::status::{Reason, Status};
-use trireme_service::connect::Pool;
+use trireme_service::connect::{Body, Pool};
 use trireme_service::tasks::{OnPanic, Tasks};
 use trireme_service::tls::{Https, Reloading};
 use trireme_telemetry::{Cause, Hop, TraceParent};
@@ -93,14 +93,8 @@ impl Rest {
         Error::unreachable(self.server.as_str(), source)
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        accept: &'static str,
-        body: Option<(&'static str, Bytes)>,
-        trace: Option<TraceParent>,
-    ) -> Result<http::Response<Incoming>, Error> {
+    /// The head of a request, with the credentials.
+    async fn head(&self, method: Method, path: &str, accept: &'static str) -> Result<http::request::Builder, Error> {
         let base = self.server.as_str().trim_end_matches('/');
         let mut request = http::Request::builder()
             .method(method)
@@ -110,6 +104,18 @@ impl Rest {
         if let Some(bearer) = &self.bearer {
             request = request.header(header::AUTHORIZATION, bearer.header().await?);
         }
+        Ok(request)
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        accept: &'static str,
+        body: Option<(&'static str, Bytes)>,
+        trace: Option<TraceParent>,
+    ) -> Result<http::Response<Incoming>, Error> {
+        let mut request = self.head(method, path, accept).await?;
         if let Some(trace) = trace {
             request = request.header("traceparent", trace.to_string());
         }
@@ -136,6 +142,18 @@ impl Rest {
         let call =
             async { self.read(self.send(Method::POST, path, "*/*", Some((media_type, body)), None).await?).await };
         Ok(with_timeout(CALL_TIMEOUT, call).await?.0.as_u16())
+    }
+
+    /// A POST whose request and response are both streams. Returns the body of the response.
+    pub(crate) async fn post_stream(&self, path: &str, body: Body) -> Result<Incoming, Error> {
+        let request = self.head(Method::POST, path, "*/*").await?.body(body);
+        let request = request.map_err(|e| Error::encode("request", e))?;
+        let call = async { self.http.get().stream(request).await.map_err(|e| self.unreachable(e)) };
+        let response = with_timeout(CALL_TIMEOUT, call).await?;
+        if !response.status().is_success() {
+            return Err(status_error(response.status(), "post", path, &[]));
+        }
+        Ok(response.into_body())
     }
 
     async fn read(&self, response: http::Response<Incoming>) -> Result<(StatusCode, Bytes, Vec<String>), Error> {

@@ -158,12 +158,17 @@ impl Api {
     /// that is not JSON is passed as a string. [`Api::forward`] is not filtered.
     #[must_use]
     pub fn filtered(&self, filter: impl Fn(&mut Value) + Send + Sync + 'static) -> Self {
+        Self { filter: Some(Arc::new(filter)), ..self.sharing(self.timeout) }
+    }
+
+    /// A client on the same connections, with this default timeout.
+    pub(crate) fn sharing(&self, timeout: Duration) -> Self {
         Self {
             client: self.client.clone(),
             config: self.config.clone(),
-            timeout: self.timeout,
+            timeout,
             chosen_timeout: self.chosen_timeout,
-            filter: Some(Arc::new(filter)),
+            filter: self.filter.clone(),
             cluster_name: self.cluster_name.clone(),
             server: self.server.clone(),
             namespace: self.namespace.clone(),

@@ -30,6 +30,9 @@ rules:
     verbs: [create]
     resources:
       - {group: history.trireme.dev, resources: [traces]}
+  # The stream on which each process reports its actors.
+  - level: None
+    nonResourceURLs: [/debug/actors/stream]
   # Discovery, health checks and metrics.
   - level: None
     verbs: [get]

@@ -1,18 +1,21 @@
-//! Fault injection for tests of recovery. Only code in the same process can request it.
+//! Fault injection, for tests of recovery and for an administrator's request to crash an actor.
 
 use std::convert::Infallible;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use tokio::sync::{broadcast, mpsc};
+use parking_lot::Mutex;
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::mailbox::{Envelope, Sender};
 
 static REQUESTS: LazyLock<broadcast::Sender<Request>> = LazyLock::new(|| broadcast::Sender::new(16));
 
 #[derive(Clone)]
-struct Request {
-    kind: &'static str,
-    panicked: mpsc::UnboundedSender<()>,
+enum Request {
+    /// Every actor of the kind panics.
+    All { kind: &'static str, panicked: mpsc::UnboundedSender<()> },
+    /// The first actor with this kind or name takes the channel, sends its name, and panics.
+    One { actor: Arc<str>, chosen: Arc<Mutex<Option<oneshot::Sender<String>>>> },
 }
 
 /// Makes every running actor of this kind panic, and returns how many did. It reaches the actors of a whole service,
@@ -20,7 +23,7 @@ struct Request {
 pub async fn inject_panics(kind: &'static str) -> usize {
     let (panicked, mut panics) = mpsc::unbounded_channel();
     // This fails if no actor is running.
-    drop(REQUESTS.send(Request { kind, panicked }));
+    drop(REQUESTS.send(Request::All { kind, panicked }));
     let mut count = 0;
     while panics.recv().await.is_some() {
         count += 1;
@@ -28,14 +31,29 @@ pub async fn inject_panics(kind: &'static str) -> usize {
     count
 }
 
-/// Sends a panicking message for each request for this kind.
-pub(super) async fn listen(kind: &str, mailbox: Sender) -> Infallible {
+/// Sends a panicking message to one running actor with this kind or name. Returns its name, if there is one.
+pub(super) async fn crash_one(actor: &str) -> Option<String> {
+    let (chosen, name) = oneshot::channel();
+    drop(REQUESTS.send(Request::One { actor: actor.into(), chosen: Arc::new(Mutex::new(Some(chosen))) }));
+    name.await.ok()
+}
+
+/// Sends a panicking message for each request that selects this actor.
+pub(super) async fn listen(kind: &str, name: &str, mailbox: Sender) -> Infallible {
     let mut requests = REQUESTS.subscribe();
     loop {
-        if let Ok(request) = requests.recv().await
-            && request.kind == kind
-        {
-            mailbox.push(injected_panic(Some(request.panicked)));
+        match requests.recv().await {
+            Ok(Request::All { kind: wanted, panicked }) if wanted == kind => {
+                mailbox.push(injected_panic(Some(panicked)));
+            }
+            Ok(Request::One { actor, chosen }) if &*actor == kind || &*actor == name => {
+                if let Some(chosen) = chosen.lock().take() {
+                    tracing::warn!(actor = name, "crashing an actor at an administrator's request");
+                    mailbox.push(injected_panic(None));
+                    let _ = chosen.send(name.to_owned());
+                }
+            }
+            _ => {}
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::pin::Pin;
 use std::task::{self, Poll};
+use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorFuture, AsyncContext as _, Context};
 use metrics::Gauge;
@@ -13,6 +14,9 @@ use tokio::sync::mpsc;
 use tracing::Span;
 
 use super::timed;
+
+/// A message that waits this long gets a span for its wait.
+const LONG_WAIT: Duration = Duration::from_millis(100);
 
 /// A message, as a call that takes the actor and its context. Without their types, everything that carries messages is
 /// compiled once for all actors.
@@ -50,6 +54,8 @@ pub(super) struct Mailbox {
 struct Queued {
     envelope: Envelope,
     span: Span,
+    /// `None` if the message was sent outside any span, which spares it the clock.
+    queued_at: Option<Instant>,
     depth_guard: DepthGuard,
 }
 
@@ -63,8 +69,9 @@ impl Sender {
     /// dropped.
     pub(super) fn push(&self, envelope: Envelope) {
         self.depth.increment(1);
-        let _ =
-            self.sender.send(Queued { envelope, span: Span::current(), depth_guard: DepthGuard(self.depth.clone()) });
+        let span = Span::current();
+        let queued_at = if span.is_none() { None } else { Some(Instant::now()) };
+        let _ = self.sender.send(Queued { envelope, span, queued_at, depth_guard: DepthGuard(self.depth.clone()) });
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -77,10 +84,16 @@ impl Sender {
 impl Mailbox {
     /// Handles the next message. Returns false if there will be no more.
     fn poll_handle(&mut self, actor: &mut dyn Any, context: &mut dyn Any, cx: &mut task::Context<'_>) -> Poll<bool> {
-        let Some(Queued { envelope, span, depth_guard }) = task::ready!(self.receiver.poll_recv(cx)) else {
+        let Some(Queued { envelope, span, queued_at, depth_guard }) = task::ready!(self.receiver.poll_recv(cx)) else {
             return Poll::Ready(false);
         };
         drop(depth_guard);
+        if let Some(queued_at) = queued_at
+            && queued_at.elapsed() >= LONG_WAIT
+        {
+            trireme_telemetry::actor::record_mailbox_wait(&span, queued_at);
+        }
+
         timed(|| span.in_scope(|| envelope(actor, context)));
         Poll::Ready(true)
     }

@@ -14,6 +14,7 @@ mod faults;
 mod inputs;
 mod link;
 mod mailbox;
+pub mod report;
 mod supervisor;
 mod threads;
 mod timing;

@@ -70,7 +70,7 @@ impl Supervisor {
         // Use a separate task, so that tokio catches its panics.
         let mut task = tasks::detach_local(timing::scope(&self.kind, actor));
         tokio::select! {
-            never = faults::listen(&self.kind, sender) => match never {},
+            never = faults::listen(&self.kind, &self.name, sender) => match never {},
             result = &mut task => match result {
                 Err(error) if error.is_panic() => Err(panic_message(&*error.into_panic())),
                 _ => Ok(()),

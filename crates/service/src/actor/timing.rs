@@ -8,10 +8,10 @@ tokio::task_local! {
     static HANDLING_DURATION: Histogram;
 }
 
-/// Runs an actor's future. [`timed`] records under this actor kind while it is polled.
+/// Runs an actor's future. While it is polled, [`timed`] records under this actor kind, and new spans name it.
 pub(super) fn scope<F: Future>(kind: &str, actor: F) -> impl Future<Output = F::Output> + use<F> {
     let histogram = metrics::histogram!("trireme_actor_handling_duration_seconds", "actor" => kind.to_owned());
-    HANDLING_DURATION.scope(histogram, actor)
+    HANDLING_DURATION.scope(histogram, trireme_telemetry::actor::scope(kind, actor))
 }
 
 /// Runs a handler of the current actor, and records its duration. Messages from the mailbox and from

@@ -13,7 +13,8 @@ pub(crate) struct TestingArgs {
     /// Treat the cluster as a throwaway one: a Reset saves no checkpoint that would undo it.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) disposable: bool,
-    /// Serve Faults, with which an administrator makes one user's requests fail. For test clusters only.
+    /// Serve Faults, with which an administrator makes one user's requests fail, and let them crash an actor. For test
+    /// clusters only.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) enable_faults: bool,
     /// Serve ClockAdvances, with which an administrator moves the clock ahead. The controllers need the same flag.

@@ -21,10 +21,10 @@ use crate::error::Error;
 use crate::types::{Context, Objects, Reader, Stored};
 
 const NAMESPACE: &str = "kube-system";
-const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
+pub(crate) const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
 const COMPONENT: &str = "kube-apiserver";
 /// The annotation with a replica's address. Each replica writes it to its own Lease for the others.
-const ADDRESS_ANNOTATION: &str = "apiserver.trireme.io/advertise-address";
+pub(crate) const ADDRESS_ANNOTATION: &str = "apiserver.trireme.io/advertise-address";
 const LEASE_SECONDS: i64 = 3600;
 /// How long after its last renewal a replica is dropped from the endpoints, as upstream.
 const ENDPOINT_TTL: Duration = Duration::from_secs(15);
@@ -141,7 +141,7 @@ fn identity_leases(reader: &dyn Reader, kind: &Kind) -> Vec<Arc<Stored>> {
     leases
 }
 
-fn is_expired(lease: &Value, now: Timestamp, seconds: i64) -> bool {
+pub(crate) fn is_expired(lease: &Value, now: Timestamp, seconds: i64) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|text| time::parse_micro(text).ok());
     renewed.is_none_or(|renewed| now.as_second() - renewed.as_second() > seconds)
 }

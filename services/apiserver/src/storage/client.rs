@@ -21,6 +21,7 @@ use trireme_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnRe
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::store::v1::ReadIndexResponse;
 use trireme_proto::store::v1::store_client::StoreClient;
+use trireme_proto::trireme::actors::v1::actors_client::ActorsClient;
 use trireme_proto::trireme::spans::v1::spans_client::SpansClient;
 use trireme_service::Backoff;
 use trireme_service::tls::Reloading;
@@ -60,6 +61,8 @@ pub(crate) struct Member {
     pub(crate) maintenance: MaintenanceClient<Transport>,
     /// The member's spans.
     pub(crate) spans: SpansClient<Transport>,
+    /// The statistics of its actors. These calls are not traced.
+    pub(crate) actors: ActorsClient<Channel>,
     multiplexer: Arc<Multiplexer>,
 }
 
@@ -271,6 +274,7 @@ impl Member {
         let kv = KvClient::new(transport.clone());
         let kv = kv.max_decoding_message_size(usize::MAX).max_encoding_message_size(usize::MAX);
         Self {
+            actors: ActorsClient::new(channel.clone()),
             multiplexer: Multiplexer::start(channel, kv.clone(), StoreClient::new(transport.clone())),
             kv,
             watch: WatchClient::new(transport.clone()).max_decoding_message_size(usize::MAX),

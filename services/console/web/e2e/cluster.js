@@ -11,7 +11,9 @@ const executablePath = ["/usr/bin/google-chrome", "/usr/bin/chromium"].find(exis
 
 export const launchOptions = { executablePath, args: ["--disable-gpu"] };
 
-const run = (binary, args, input) => execFileSync(binary, args, { input, encoding: "utf8", stdio: "pipe" }).trim();
+// An API server's metrics exceed the default buffer.
+const OPTIONS = { encoding: "utf8", stdio: "pipe", maxBuffer: 64 << 20 };
+const run = (binary, args, input) => execFileSync(binary, args, { input, ...OPTIONS }).trim();
 
 export const kubectl = (args, input) => run(env.KUBECTL ?? "kubectl", args.split(" "), input);
 export const trireme = (args) => run(env.TRIREME, [...args.split(" "), "--state-dir", env.STATE]);

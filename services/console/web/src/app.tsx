@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { connected, signedOut, signOut, toError } from "./api";
 import { SearchBox } from "./components/search-box";
 import { Empty, Loading } from "./components/states";
+import { Actors } from "./pages/actors";
 import { Applies } from "./pages/applies";
 import { Apply } from "./pages/apply";
 import { ObjectPage } from "./pages/object/page";
@@ -21,6 +22,7 @@ const SECTIONS = [
   ["applies", "Applies"],
   ["resources", "Resources"],
   ["timeline", "Timeline"],
+  ["actors", "Actors"],
 ] as const;
 const THEME_KEY = "trireme.theme";
 const RETRY_DELAY = 2000;
@@ -125,6 +127,7 @@ function Page({ section, rest: [first, second] }: { section: string; rest: strin
     return <Empty title="This cluster records no traces">They need Trireme's recorder.</Empty>;
   if (section === "applies") return <Applies id={first} />;
   if (section === "timeline") return <Timeline />;
+  if (section === "actors") return <Actors service={first} />;
   if (section === "apply") return <Apply />;
   const resource = section === "resources" ? findResource(resources, first || "pods") : undefined;
   if (!resource) return <Empty title="There is no such page">If its kind is new to the cluster, reload.</Empty>;

@@ -1,4 +1,5 @@
 //! The client port: etcd's services and the Trireme-specific ones.
+mod actors;
 mod auth;
 mod cluster;
 mod kv;
@@ -12,6 +13,7 @@ mod watch;
 use tonic::service::Routes;
 use trireme_proto::etcdserverpb as etcd;
 use trireme_proto::store::v1::store_server::StoreServer;
+use trireme_proto::trireme::actors::v1::actors_server::ActorsServer;
 use trireme_proto::trireme::multiplex::v1::multiplex_server::MultiplexServer;
 use trireme_proto::trireme::spans::v1::spans_server::SpansServer;
 use trireme_service::CancellationToken;
@@ -92,5 +94,6 @@ pub(crate) fn routes(node: Node, settings: Settings) -> Routes {
     add!(StoreServer<Api>);
     add!(MultiplexServer<Api>);
     add!(SpansServer<Api>);
+    add!(ActorsServer<Api>);
     routes.prepare()
 }

@@ -90,6 +90,15 @@ subjects:
   - {kind: ServiceAccount, name: local-path-provisioner, namespace: local-path-storage}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: "trireme:kind:actor-reporter"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "trireme:actor-reporter"}
+subjects:
+  - {kind: ServiceAccount, name: kindnet, namespace: kube-system}
+  - {kind: ServiceAccount, name: kube-proxy, namespace: kube-system}
+  - {kind: ServiceAccount, name: local-path-provisioner, namespace: local-path-storage}
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: "trireme:kind:synced", namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "trireme:synced"}
