@@ -53,6 +53,20 @@ impl<'a> ApplyConfiguration<'a> {
         Ok(Self { engine, context, target, subresource, desired: parsed.value, duplicates: parsed.duplicates, options })
     }
 
+    /// Rejects the fields that appear twice in the body, or warns about them, as the `fieldValidation` parameter specifies.
+    fn report_duplicates(&self) -> Result<(), Status> {
+        match self.options.validation {
+            FieldValidation::Strict if !self.duplicates.is_empty() => {
+                let reason = self.duplicates.join(", ");
+                let reason = format!("error strict decoding patch: error converting YAML to JSON: {reason}");
+                return Err(Status::bad_request(reason));
+            }
+            FieldValidation::Warn => self.duplicates.iter().for_each(|text| self.context.warn(text.clone())),
+            FieldValidation::Strict | FieldValidation::Ignore => {}
+        }
+        Ok(())
+    }
+
     /// Checks that the configuration has the target's kind and no managed fields.
     fn check(&self, kind: &Kind) -> Result<(), Status> {
         let gvk = GroupVersionKind::from_api_version(
@@ -71,33 +85,34 @@ impl<'a> ApplyConfiguration<'a> {
 
 #[async_trait]
 impl Change for ApplyConfiguration<'_> {
+    /// Merges the applied configuration into the live object, and returns the result decoded and defaulted.
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
+        let Self { engine, context, subresource, .. } = *self;
         let kind = &self.target.kind;
         self.check(kind)?;
+
+        // An apply that creates its object is merged into an empty one. The merge fails if it would change a field
+        // that another manager owns, unless it is forced.
         let empty = zero::zero(&kind.schema, kind.ty);
         let live = old.unwrap_or(&empty);
-        let Self { engine, context, subresource, .. } = *self;
         let manager = FieldManager { engine, context, kind, subresource, options: &self.options };
-        let applied = manager.apply(live, &self.desired).await?;
-        match self.options.validation {
-            FieldValidation::Strict if !self.duplicates.is_empty() => {
-                let reason = self.duplicates.join(", ");
-                let reason = format!("error strict decoding patch: error converting YAML to JSON: {reason}");
-                return Err(Status::bad_request(reason));
-            }
-            FieldValidation::Warn => self.duplicates.iter().for_each(|text| self.context.warn(text.clone())),
-            FieldValidation::Strict | FieldValidation::Ignore => {}
-        }
+        let merged = manager.apply(live, &self.desired).await?;
+
+        self.report_duplicates()?;
+
+        // A configuration with a uid is meant for one particular object, and must not create another.
         let uid = meta::uid(&self.desired);
         if old.is_none() && !uid.is_empty() {
             let reason =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
             return Err(Status::conflict(&self.target.resource(), &self.target.name, reason));
         }
-        let empty_fields = Empties::of(kind, &applied);
-        let (mut value, _) = decode::decode_patched(kind, applied, Strictness::Ignore)?;
-        decode::apply_defaults(self.context, kind, &mut value, empty_fields);
-        Ok(value)
+
+        // Decoding drops empty lists and maps, but defaulting and validation must know that they were there.
+        let empty_fields = Empties::of(kind, &merged);
+        let (mut object, _) = decode::decode_patched(kind, merged, Strictness::Ignore)?;
+        decode::apply_defaults(context, kind, &mut object, empty_fields);
+        Ok(object)
     }
 
     fn can_create(&self, _kind: &Kind) -> bool {

@@ -1,4 +1,4 @@
-//! The create verb.
+//! The create verb. The Pods of one ReplicaSet share some of its work, which is in [`fast_path`].
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names};
 
 use super::engine::{Engine, Target};
-use super::fast_path_check::Comparison;
+use super::fast_path::{self, FastPath};
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
-use super::rendered::{Parts, Rendered};
+use super::rendered::Parts;
 use super::templates::Template;
 use super::update::Decode;
 use super::versions::dry_run_result;
 use super::write_op::{Validated, WriteOp};
 use super::{ObjectBody, definition_guard};
-use crate::admission::{self, Operation};
+use crate::admission::Operation;
 use crate::auth::Attributes;
 use crate::input::options::WriteOptions;
 use crate::storage::RawParts;
@@ -30,14 +30,22 @@ pub(super) struct NewObject<'a> {
     pub(super) object: Value,
     /// Returns the object again for a retry.
     pub(super) decode: Decode<'a>,
+    /// What a Pod shares with earlier ones whose requests differed only in the name.
     pub(super) template: Option<&'a Template>,
+}
+
+/// How an attempt to create an object has ended, unless the object was rejected.
+enum Attempt {
+    Created(ObjectBody),
+    /// A generated name or an allocated address was taken, so another attempt can succeed.
+    Collided(Status),
 }
 
 /// The results of validating and normalizing a new object.
 pub(super) struct Completed {
     pub(super) validated: Validated,
     /// The text that the object takes from its template.
-    parts: Option<Parts>,
+    pub(super) parts: Option<Parts>,
 }
 
 impl Completed {
@@ -57,25 +65,25 @@ impl Engine {
         options: &WriteOptions,
         admit: RunAdmission,
     ) -> Result<ObjectBody, Status> {
-        let copy = self.is_retryable(target, &object)?.then(|| object.clone());
+        // An attempt consumes the object, and there is no request body to decode again, so a retry needs a copy.
+        let copy = if self.can_collide(target, &object)? { Some(object.clone()) } else { None };
         let decode = || copy.clone().ok_or_else(|| Status::internal("the create cannot be retried"));
+
         self.create_new(context, target, NewObject { object, decode: &decode, template: None }, options, admit).await
     }
 
-    /// Like [`Self::create_object`], for an object that need not be copied.
+    /// Creates an object, and tries again if its generated name or an address that was allocated for it is taken.
     pub(super) async fn create_new(
         &self,
         context: &Context,
         target: &Target,
-        NewObject { object, decode, template }: NewObject<'_>,
+        NewObject { mut object, decode, template }: NewObject<'_>,
         options: &WriteOptions,
         admit: RunAdmission,
     ) -> Result<ObjectBody, Status> {
         self.check_crd_active(target, meta::name(&object))?;
 
-        // A dry run returns the parsed object, and webhooks and policies may read or change any part of it.
-        let withholds_object =
-            template.is_some() && !options.dry_run && !self.components()?.admission.may_expose(&target.kind.plural);
+        let withholds_object = template.is_some() && fast_path::may_withhold_object(self, target, options)?;
         let mut write = WriteOp {
             engine: self,
             context,
@@ -90,72 +98,84 @@ impl Engine {
             reached_store: Default::default(),
         };
 
-        let mut retries = if self.is_retryable(target, &object)? { MAX_ATTEMPTS - 1 } else { 0 };
-        let mut object = object;
+        let mut retries_left = if self.can_collide(target, &object)? { MAX_ATTEMPTS - 1 } else { 0 };
         loop {
-            let attempt = self.try_create(&write, NewObject { object, decode, template }, options).await;
-            match attempt {
-                // A webhook or a policy was configured during this request, and needs the whole object.
-                Err(status) if write.withholds_object && status == admission::object_withheld() => {
-                    write.withholds_object = false;
-                }
-                Ok(Err(_)) if retries > 0 => retries -= 1,
-                outcome => return outcome?,
+            match self.try_create(&write, NewObject { object, decode, template }, options).await {
+                Ok(Attempt::Created(created)) => return Ok(created),
+                Ok(Attempt::Collided(collision)) if retries_left == 0 => return Err(collision),
+                Ok(Attempt::Collided(_)) => retries_left -= 1,
+                // A webhook or a policy was configured during this request, so the next attempt shows it everything.
+                Err(rejection) if fast_path::needs_whole_object(&write, &rejection) => write.withholds_object = false,
+                Err(rejection) => return Err(rejection),
             }
+
+            // The attempt has consumed the object, so the next one starts from the request again.
             object = decode()?;
         }
     }
 
-    fn is_retryable(&self, target: &Target, object: &Value) -> Result<bool, Status> {
+    /// Whether the server chooses something for the object that may be taken: its name, or a Service's address or port.
+    fn can_collide(&self, target: &Target, object: &Value) -> Result<bool, Status> {
         Ok(meta::name(object).is_empty() || self.linked_writes_for(&target.kind)?.is_some())
     }
 
-    /// Makes one attempt. The inner error is retryable.
+    /// Takes a new object through admission and validation, and writes it to the store.
     async fn try_create(
         &self,
         write: &WriteOp<'_>,
         NewObject { mut object, decode, template }: NewObject<'_>,
         options: &WriteOptions,
-    ) -> Result<Result<ObjectBody, Status>, Status> {
-        let (context, target) = (write.context, write.target);
-        let rendered = template.filter(|_| write.withholds_object).and_then(|template| template.rendered.get());
-        prepare(write, &mut object, template, rendered, options).await?;
-        let comparison = template.and_then(|_| Comparison::start(write, &object, decode, options));
+    ) -> Result<Attempt, Status> {
+        let WriteOp { context, target, .. } = *write;
+
+        // Record which fields the client has set, before admission adds others.
+        let mut fast_path = None;
+        match template {
+            None => prepare(write, &mut object, options).await?,
+            Some(template) => fast_path = Some(FastPath::prepare(write, &mut object, template, decode, options).await?),
+        }
 
         write.mutate(&mut object, None).await?;
-        mutation::ensure_namespace_matches(&mut object, &target.namespace)?;
-        let generated = generate_name(&mut object);
-        wipe_system_fields(&mut object);
+
+        // A webhook may have changed any metadata, so the server checks it again before it adds its own.
+        sanitize_metadata(write, &mut object)?;
+        let is_name_generated = generate_name(&mut object);
         fill_system_fields(&mut object, context);
 
-        let mut completed = match comparison {
-            None => complete(write, &mut object, template, rendered).await?,
-            // Boxed, so that the future of every other create is no larger.
-            Some(comparison) => Box::pin(comparison.complete_both(&mut object, template, rendered)).await?,
+        let mut completed = match fast_path {
+            None => complete(write, &mut object).await?,
+            Some(fast_path) => fast_path.complete(&mut object).await?,
         };
 
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
+
+        // A dry run has no transaction that would find the name in use, so it reads the key.
         if options.dry_run {
-            let name_in_use = write.read_latest(&key).await?.stored.is_some();
-            if name_in_use {
-                return Err(already_exists(target, &name, generated));
+            if write.read_latest(&key).await?.stored.is_some() {
+                return Err(already_exists(target, &name, is_name_generated));
             }
-            return Ok(Ok(dry_run_result(&target.kind, object)));
+            return Ok(Attempt::Created(dry_run_result(&target.kind, object)));
         }
-        // A resourceVersion is rejected only on a real write, not in a dry run. A non-numeric one counts as unset.
+
+        // Upstream rejects a resourceVersion only on a real write, not in a dry run. A non-numeric one counts as unset.
         if meta::revision(&object) != 0 {
             let reason = "resourceVersion should not be set on objects to be created";
             return Err(Status::failure(500, Reason::Unknown, reason));
         }
+
+        // Linked writes, such as the IPAddress of a Service, are part of the object's transaction.
         let linked_writes = std::mem::take(&mut completed.validated.linked_writes);
         match write.persist(&key, None, Some(object), linked_writes, completed.raw_parts()).await? {
-            CommitOutcome::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
-            CommitOutcome::Conflict(_) if generated => Ok(Err(already_exists(target, &name, generated))),
-            CommitOutcome::Conflict(_) => Err(already_exists(target, &name, generated)),
+            CommitOutcome::Done(stored) => Ok(Attempt::Created(self.response_object(&target.kind, stored).await?)),
+            // The name is in use. Only a generated one will be different in another attempt.
+            CommitOutcome::Conflict(_) => {
+                let exists = already_exists(target, &name, is_name_generated);
+                if is_name_generated { Ok(Attempt::Collided(exists)) } else { Err(exists) }
+            }
             CommitOutcome::LinkedKeyExists(key) => {
                 let reason = format!("{key} was allocated concurrently; please try again");
-                Ok(Err(Status::conflict(&target.resource(), &name, reason)))
+                Ok(Attempt::Collided(Status::conflict(&target.resource(), &name, reason)))
             }
         }
     }
@@ -193,63 +213,33 @@ impl Engine {
     }
 }
 
-/// Prepares a decoded object for admission. If its text is `rendered`, its managed fields are added only as text.
-pub(super) async fn prepare(
-    write: &WriteOp<'_>,
-    object: &mut Value,
-    template: Option<&Template>,
-    rendered: Option<&Rendered>,
-    options: &WriteOptions,
-) -> Result<(), Status> {
-    mutation::ensure_namespace_matches(object, &write.target.namespace)?;
-    wipe_system_fields(object);
+/// Prepares a decoded object for admission: sanitizes its metadata, and sets its managed fields.
+pub(super) async fn prepare(write: &WriteOp<'_>, object: &mut Value, options: &WriteOptions) -> Result<(), Status> {
+    sanitize_metadata(write, object)?;
 
-    if rendered.is_none() {
-        record_ownership(write, object, template, options).await;
+    if write.admit == RunAdmission::Yes || write.context.internal {
+        write.field_manager(options).track(None, object).await;
     }
     Ok(())
 }
 
 /// Validates a mutated object, and normalizes it for storage.
-pub(super) async fn complete(
-    write: &WriteOp<'_>,
-    object: &mut Value,
-    template: Option<&Template>,
-    rendered: Option<&Rendered>,
-) -> Result<Completed, Status> {
-    let kind = &write.target.kind;
-    let validated = write.validate(object, None, template).await?;
-
-    if let Some(rendered) = rendered {
-        let parts = rendered.complete(kind, object, validated.matches_template);
-        return Ok(Completed { validated, parts: Some(parts) });
-    }
-
-    kind.normalize_for_storage(object);
-    if let Some(template) = template
-        && write.withholds_object
-        && validated.matches_template
-    {
-        template.rendered.get_or_init(|| Rendered::new(object));
-    }
+pub(super) async fn complete(write: &WriteOp<'_>, object: &mut Value) -> Result<Completed, Status> {
+    let validated = write.validate(object, None, None).await?;
+    write.target.kind.normalize_for_storage(object);
     Ok(Completed { validated, parts: None })
 }
 
-/// Sets the managed fields of a new object.
-async fn record_ownership(
-    write: &WriteOp<'_>,
-    object: &mut Value,
-    template: Option<&Template>,
-    options: &WriteOptions,
-) {
-    if let Some(managed_fields) = template.and_then(|template| template.managed_fields(write.context)) {
-        meta::set_managed_fields(object, managed_fields);
-    } else if write.admit == RunAdmission::Yes || write.context.internal {
-        write.field_manager(options).track(None, object).await;
-        if let Some(template) = template {
-            template.keep_managed_fields(object);
+/// Checks the object's namespace against the request's, and removes the fields that only the API server may set.
+pub(super) fn sanitize_metadata(write: &WriteOp<'_>, object: &mut Value) -> Result<(), Status> {
+    mutation::ensure_namespace_matches(object, &write.target.namespace)?;
+
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        for key in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
+            metadata.remove(key);
         }
     }
+    Ok(())
 }
 
 /// Generates a name for an object that has only a `generateName`. Returns whether it did.
@@ -268,14 +258,5 @@ fn already_exists(target: &Target, name: &str, generated: bool) -> Status {
         Status::generate_name_conflict(&target.resource(), name, 1)
     } else {
         Status::already_exists(&target.resource(), name)
-    }
-}
-
-/// Removes the fields that only the API server may set.
-fn wipe_system_fields(object: &mut Value) {
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        for key in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
-            metadata.remove(key);
-        }
     }
 }

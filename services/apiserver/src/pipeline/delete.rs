@@ -16,7 +16,7 @@ use super::deletion_plan::{Plan, plan};
 use super::engine::{Engine, Target};
 use super::mutation::RunAdmission;
 use super::read::ListResponse;
-use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
+use super::write_op::{Attempt, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::error::timed_out;
 use crate::input::delete_options::DeleteOptions;
@@ -62,47 +62,54 @@ impl Engine {
         while !context.remaining().is_zero() {
             let Some(stored) = &base.stored else { return Err(target.not_found()) };
             base = match self.try_delete(&write, &key, stored, options).await {
-                Ok(Ok(deleted)) => return Ok(deleted),
-                Ok(Err(newer)) => newer,
+                Ok(Attempt::Done(deleted)) => return Ok(deleted),
+                Ok(Attempt::Outdated(newer)) => newer,
                 Err(rejection) => write.newer_base_for_retry(&key, &base, rejection).await?,
             };
         }
         Err(timed_out())
     }
 
+    /// Deletes the version `stored`, or only marks it as terminating if a grace period or a finalizer delays its removal.
+    /// The second value of the result is whether it was removed.
     async fn try_delete(
         &self,
         write: &WriteOp<'_>,
         key: &str,
         stored: &Arc<Stored>,
         options: &DeleteOptions,
-    ) -> AttemptResult<(Deleted, bool)> {
+    ) -> Result<Attempt<(Deleted, bool)>, Status> {
         let kind = &write.target.kind;
         let old = self.convert(kind, stored).await?;
         check_preconditions(kind, &old, options)?;
-        let grace = kind.hooks.graceful_delete(&old, options.grace_period_seconds).filter(|_| !meta::is_deleting(&old));
-        write
-            .admit_delete(
-                &old,
-                &DeleteOptions { grace_period_seconds: grace.or(options.grace_period_seconds), ..options.clone() }
-                    .to_object(),
-            )
-            .await?;
-        let object = match plan(kind, &old, options, write.context.now) {
-            Plan::Remove(last) if options.dry_run => return Ok(Ok((deleted_response(kind, last), true))),
+
+        // If this request starts a graceful deletion, admission sees the grace period that the kind has chosen.
+        let mut effective = options.clone();
+        if let Some(seconds) = kind.hooks.graceful_delete(&old, options.grace_period_seconds)
+            && !meta::is_deleting(&old)
+        {
+            effective.grace_period_seconds = Some(seconds);
+        }
+        write.admit_delete(&old, &effective.to_object()).await?;
+
+        let terminating = match plan(kind, &old, options, write.context.now) {
+            Plan::Remove(last) if options.dry_run => return Ok(Attempt::Done((deleted_response(kind, last), true))),
             Plan::Remove(last) => {
-                return Ok(self.remove(write, key, (stored, &old), last).await?.map(|deleted| (deleted, true)));
+                return match self.remove(write, key, (stored, &old), last).await? {
+                    Attempt::Done(deleted) => Ok(Attempt::Done((deleted, true))),
+                    Attempt::Outdated(newer) => Ok(Attempt::Outdated(newer)),
+                };
             }
             Plan::AlreadyTerminating => self.response_object(kind, stored.clone()).await?,
             Plan::MarkTerminating(new) if options.dry_run => ObjectBody::Value(new),
             Plan::MarkTerminating(new) => {
                 match write.replace(key, (stored, Cow::Owned(old)), Some(new), Vec::new()).await? {
-                    Ok(marked) => self.response_object(kind, marked).await?,
-                    Err(newer) => return Ok(Err(newer)),
+                    Attempt::Done(marked) => self.response_object(kind, marked).await?,
+                    Attempt::Outdated(newer) => return Ok(Attempt::Outdated(newer)),
                 }
             }
         };
-        Ok(Ok((Deleted::Object(object), false)))
+        Ok(Attempt::Done((Deleted::Object(terminating), false)))
     }
 
     /// Removes an object from the store. If this deletion both marks and removes it (a Pod with no grace period), the
@@ -113,29 +120,33 @@ impl Engine {
         key: &str,
         old: OldObject<'_>,
         mut last: Value,
-    ) -> AttemptResult<Deleted> {
-        let (kind, (stored, old_value)) = (&write.target.kind, old);
+    ) -> Result<Attempt<Deleted>, Status> {
+        let kind = &write.target.kind;
+        let (stored, old_value) = old;
+
         let mut marked = None;
         if meta::is_deleting(&last) && !meta::is_deleting(old_value) {
             match write.replace(key, (stored, Cow::Borrowed(old_value)), Some(last.clone()), Vec::new()).await? {
-                Ok(written) => marked = Some(written),
-                Err(newer) => return Ok(Err(newer)),
+                Attempt::Done(written) => marked = Some(written),
+                Attempt::Outdated(newer) => return Ok(Attempt::Outdated(newer)),
             }
         }
+
         let (stored, current) = marked.as_deref().map_or(old, |marked| (marked, &last));
         let linked_writes = self.linked_writes_for(kind)?.map(|hooks| hooks.delete(old_value)).unwrap_or_default();
         let removed = match (write.replace(key, (stored, Cow::Borrowed(current)), None, linked_writes).await?, marked) {
-            (Ok(removed), _) => removed,
+            (Attempt::Done(removed), _) => removed,
             // Another client saw the mark and removed it first. Any object that now has this name is a different one.
-            (Err(BaseVersion { stored, .. }), Some(marked))
+            (Attempt::Outdated(BaseVersion { stored, .. }), Some(marked))
                 if stored.as_ref().is_none_or(|current| current.uid != marked.uid) =>
             {
                 marked
             }
-            (Err(newer), _) => return Ok(Err(newer)),
+            (Attempt::Outdated(newer), _) => return Ok(Attempt::Outdated(newer)),
         };
+
         meta::set_resource_version(&mut last, &removed.revision.to_string());
-        Ok(Ok(deleted_response(kind, last)))
+        Ok(Attempt::Done(deleted_response(kind, last)))
     }
 
     /// Deletes every object of a list with limited concurrency, and returns the list. After a failure no more deletions

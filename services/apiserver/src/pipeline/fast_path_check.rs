@@ -13,9 +13,8 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::create::{self, Completed};
+use super::fast_path::FastPath;
 use super::mutation::RunAdmission;
-use super::rendered::Rendered;
-use super::templates::Template;
 use super::update::Decode;
 use super::write_op::WriteOp;
 use crate::input::options::WriteOptions;
@@ -45,17 +44,16 @@ impl<'a> Comparison<'a> {
         Some(Box::new(Self { report, write, decode, options, prepared: prepared.clone() }))
     }
 
-    /// Like [`create::complete`], but reports the comparison and fails if the ordinary path has another result.
+    /// Completes a Pod on the fast path, reports the comparison, and fails if the ordinary path has another result.
     pub(super) async fn complete_both(
         self: Box<Self>,
+        fast_path: &FastPath<'_>,
         pod: &mut Value,
-        template: Option<&Template>,
-        rendered: Option<&Rendered>,
     ) -> Result<Completed, Status> {
         let mutated = pod.clone();
-        let completed = create::complete(self.write, pod, template, rendered).await;
+        let completed = fast_path.validate_and_normalize(pod).await;
         let fast = self.outcome(pod, &completed);
-        let difference = self.find_difference(mutated, rendered.is_some(), fast).await;
+        let difference = self.find_difference(mutated, fast_path.is_rendered(), fast).await;
 
         let name = format!("{}/{}", self.write.target.namespace, meta::name(pod));
         let line = json!({"pod": name, "shortcut": shortcut(&completed), "difference": difference});
@@ -93,7 +91,7 @@ impl<'a> Comparison<'a> {
 
         let without_admission =
             WriteOp { admit: RunAdmission::No, options: Value::Null, reached_store: Default::default(), ..*self.write };
-        let completed = create::complete(&without_admission, &mut mutated, None, None).await;
+        let completed = create::complete(&without_admission, &mut mutated).await;
         let ordinary = self.outcome(&mutated, &completed);
 
         // Validating admission may reject a valid Pod, and has run only on the fast path.
@@ -112,7 +110,7 @@ impl<'a> Comparison<'a> {
 
     async fn prepare_ordinary(&self) -> Result<Value, Status> {
         let mut pod = (self.decode)()?;
-        create::prepare(self.write, &mut pod, None, None, self.options).await?;
+        create::prepare(self.write, &mut pod, self.options).await?;
         Ok(pod)
     }
 

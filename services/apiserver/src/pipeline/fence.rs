@@ -52,37 +52,50 @@ impl Engine {
         keys::key(&self.root, "leases", NAMESPACE, &fence.claim)
     }
 
-    /// Rejects a write outside the lease's shard, or for a key in another part of a split shard.
+    /// Rejects a controller worker's write if the shard lease in its fence does not cover the write. Whether the worker
+    /// still holds that lease is checked later, by the store's transaction.
     pub(crate) async fn check_shard(&self, context: &Context, fence: &Fence, write: &Write<'_>) -> Result<(), Status> {
         let Some(lease) = self.shard_lease(context, fence).await? else {
             // The lease was deleted or has a new epoch. The transaction reports that.
             return Ok(());
         };
-        // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
-        let Some(Coverage { range, is_split, part }) = self.coverage(&lease)? else { return Ok(()) };
-        let reject = |subject: String| {
-            let reason = format!("shard lease {} covers {range}, which does not include {subject}", fence.claim);
-            Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
+        let Some(Coverage { range, is_split, part }) = self.coverage(&lease)? else {
+            // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
+            return Ok(());
         };
+
+        // The work queue key that is being reconciled, as its namespace and name, if it has a namespace.
         let key = fence.key.split_once('/');
+
+        // The keys of a split shard are divided into parts, each with a lease of its own.
         if is_split && part != key.and_then(|(namespace, name)| shard::part(namespace, name)) {
-            return reject(format!("{}, a key of another part", fence.key));
+            return Err(not_covered(fence, range, write, &format!("{}, a key of another part", fence.key)));
         }
-        match key {
-            Some((namespace, _)) if !range.contains_key(namespace) => reject(fence.key.clone()),
-            _ if !range.contains_key(shard_key(write)) => reject("the written object".to_owned()),
-            _ => Ok(()),
+
+        // Both that key and the written object must be in the shard's range.
+        if let Some((namespace, _)) = key
+            && !range.contains_key(namespace)
+        {
+            return Err(not_covered(fence, range, write, &fence.key));
         }
+        if !range.contains_key(shard_key(write)) {
+            return Err(not_covered(fence, range, write, "the written object"));
+        }
+        Ok(())
     }
 
+    /// The keys that a shard lease covers. Each version of a lease is parsed only once.
     fn coverage(&self, lease: &Stored) -> Result<Option<Coverage>, Status> {
         let version = (lease.uid.clone(), lease.revision);
-        match self.lease_coverage.get(&version) {
-            None => {
-                Ok(Coverage::of(lease)?.inspect(|coverage| self.lease_coverage.put_without_ttl(version, *coverage)))
-            }
-            cached => Ok(cached),
+        if let Some(cached) = self.lease_coverage.get(&version) {
+            return Ok(Some(cached));
         }
+
+        let coverage = Coverage::of(lease)?;
+        if let Some(coverage) = coverage {
+            self.lease_coverage.put_without_ttl(version, coverage);
+        }
+        Ok(coverage)
     }
 
     /// Returns the shard lease at the fence's epoch.
@@ -99,6 +112,12 @@ impl Engine {
         let lease = self.read_key(&codec.kind.clone(), &key, context.deadline).await?;
         Ok(lease.map(Arc::new).filter(is_at_epoch))
     }
+}
+
+/// The rejection of a write because `subject` is outside what the fence's shard lease covers.
+fn not_covered(fence: &Fence, range: Range, write: &Write<'_>, subject: &str) -> Status {
+    let reason = format!("shard lease {} covers {range}, which does not include {subject}", fence.claim);
+    shard_lease_lost(&write.kind.group_resource(), object_name(write), reason)
 }
 
 /// Returns the value that determines the write's shard. The uid of a cluster-scoped object being created is not used,

@@ -19,6 +19,7 @@ mod delete;
 mod deletion_plan;
 mod dispatch;
 pub(crate) mod engine;
+mod fast_path;
 mod fast_path_check;
 mod fence;
 mod heartbeats;

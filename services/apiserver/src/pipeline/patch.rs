@@ -94,12 +94,16 @@ impl<'a> Patch<'a> {
         patched.map_err(|error| patch::status(&error))
     }
 
-    /// The patched object, decoded and defaulted.
+    /// Applies the patch to `old`, and returns the result decoded and defaulted.
     fn apply_and_decode(&self, old: &Value) -> Result<Value, Status> {
+        let is_strategic = matches!(self.patch_type, PatchType::Strategic);
+
         let mut patched = self.apply_raw(old)?;
         limits::validate_size(&patched, Some(old))?;
-        if matches!(self.patch_type, PatchType::Strategic) {
-            // A strategic merge patch applies to the typed object, which has no `kind` or `apiVersion`.
+
+        // A patch must not change the object's type. Upstream applies a strategic merge patch to a typed object, which
+        // has no `kind` or `apiVersion`, so that patch's values for them are ignored instead of rejected.
+        if is_strategic {
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
         }
         if let (Some(kind), Some(api_version)) = (patched["kind"].as_str(), patched["apiVersion"].as_str())
@@ -108,26 +112,30 @@ impl<'a> Patch<'a> {
             let reason = decode::wrong_type_message(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
             return Err(self.invalid_patch(old, &reason, || self.recompute(old)));
         }
+
+        // Decoding drops empty values, so those with a meaning are noted first.
         decode::preserve_managed_fields_reset(self.kind, &mut patched);
         let empty_fields = Empties::of(self.kind, &patched);
-        let decode =
-            if matches!(self.patch_type, PatchType::Strategic) { decode::decode_patched } else { decode::decode };
-        let (mut value, unknown) = match decode(self.kind, patched, self.options.validation.strictness()) {
-            Ok(decoded) => decoded,
-            Err(status) => {
-                let prefix = format!(
-                    "{} in version \"{}\" cannot be handled as a {}: ",
-                    self.kind.kind, self.kind.version, self.kind.kind
-                );
-                let reason = status.message.strip_prefix(&prefix).unwrap_or(&status.message);
-                return Err(self.invalid_patch(old, reason, || self.recompute(old)));
-            }
-        };
-        if self.too_deep && decode::is_truncated(&value) {
+
+        let decode = if is_strategic { decode::decode_patched } else { decode::decode };
+        let decoded = decode(self.kind, patched, self.options.validation.strictness());
+        let (mut object, unknown_fields) = decoded.map_err(|error| self.undecodable_patch(old, &error))?;
+
+        // The parser has cut off what was nested too deeply. That matters only if decoding has kept that field.
+        if self.too_deep && decode::is_truncated(&object) {
             return Err(self.invalid_patch(old, decode::TOO_DEEP, || Value::Null));
         }
-        let unknown = self.sort_unknown_fields(old, unknown);
-        let strict_errors: Vec<String> = self.strict_errors.iter().cloned().chain(unknown).collect();
+
+        self.report_strict_errors(old, unknown_fields)?;
+        decode::apply_defaults(self.context, self.kind, &mut object, empty_fields);
+        Ok(object)
+    }
+
+    /// Rejects duplicate and unknown fields, or warns about them, as the `fieldValidation` parameter specifies.
+    fn report_strict_errors(&self, old: &Value, unknown_fields: Vec<String>) -> Result<(), Status> {
+        let unknown_fields = self.sort_unknown_fields(old, unknown_fields);
+        let strict_errors: Vec<String> = self.strict_errors.iter().cloned().chain(unknown_fields).collect();
+
         match self.options.validation {
             FieldValidation::Strict if !strict_errors.is_empty() => {
                 return Err(self.invalid_patch(old, &codec::strict_error(&strict_errors), || self.recompute(old)));
@@ -135,8 +143,15 @@ impl<'a> Patch<'a> {
             FieldValidation::Warn => strict_errors.into_iter().for_each(|text| self.context.warn(text)),
             FieldValidation::Strict | FieldValidation::Ignore => {}
         }
-        decode::apply_defaults(self.context, self.kind, &mut value, empty_fields);
-        Ok(value)
+        Ok(())
+    }
+
+    /// The error for a patched object that cannot be decoded. Upstream's lacks the prefix that it has for a request's body.
+    fn undecodable_patch(&self, old: &Value, error: &Status) -> Status {
+        let Kind { kind, version, .. } = self.kind;
+        let prefix = format!("{kind} in version \"{version}\" cannot be handled as a {kind}: ");
+        let reason = error.message.strip_prefix(&prefix).unwrap_or(&error.message);
+        self.invalid_patch(old, reason, || self.recompute(old))
     }
 
     /// Recomputes the patched object for an error message, so that successful patches need not keep a copy.

@@ -64,38 +64,54 @@ pub(super) struct EncodedWrite<'a> {
 // === impl Engine ===
 
 impl Engine {
-    /// Commits a write.
+    /// Sends an encoded write to the store, and interprets the outcome of its transaction.
     pub(super) async fn commit(
         &self,
         context: &Context,
         write: &mut EncodedWrite<'_>,
     ) -> Result<CommitOutcome, Status> {
-        let value = write.transaction.changes.first().and_then(|change| change.value.clone());
-        if let Some((value, object)) = value.zip(write.pending_object.clone()) {
-            self.cache.register_pending_write(value, object);
-        }
+        self.announce_to_cache(write);
+
+        // The create of a custom resource is guarded by its definition's revision. If the definition has changed but is
+        // not being deleted, the same transaction runs again with the new revision.
         let mut outcome = self.transact(context, &write.transaction).await?;
         while let Outcome::GuardChanged { current } = outcome {
             write.transaction.guard = Some(self.renew_definition_guard(&write.codec.kind, &write.name, current).await?);
             outcome = self.transact(context, &write.transaction).await?;
         }
+
         match outcome {
-            Outcome::GuardChanged { .. } => Err(Error::UnexplainedTxnFailure.into()),
-            Outcome::Overtaken => Err(super::testing::overtaken(&write.codec.kind.group_resource(), &write.name)),
             Outcome::Written(revision) => self.on_written(context, write, revision).await.map(CommitOutcome::Done),
+            // The first change is that of the object itself, and the following ones are its linked writes.
             Outcome::Conflict { index: 0, current } => self.on_conflict(context, write, current).await,
             Outcome::Conflict { index, .. } => {
                 let key = write.transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();
                 Ok(CommitOutcome::LinkedKeyExists(key))
             }
+            // The writer is a controller worker whose shard may belong to another worker by now.
             Outcome::ShardLeaseLost { epoch } => {
                 let reason = epoch_changed_message(&context.fence.clone().unwrap_or_default(), epoch);
                 Err(shard_lease_lost(&write.codec.kind.group_resource(), &write.name, reason))
             }
+            // A test has reset the cluster since the request arrived, so the write must not take effect after that.
+            Outcome::Overtaken => Err(super::testing::overtaken(&write.codec.kind.group_resource(), &write.name)),
+            // The loop above does not end with this outcome.
+            Outcome::GuardChanged { .. } => Err(Error::UnexplainedTxnFailure.into()),
         }
     }
 
-    /// Encodes a write. `key` and `old` are those of `write`, with a lifetime that is not that of its parsed objects.
+    /// Gives the watch cache the object that is about to be written, so that it need not decode the write's event.
+    fn announce_to_cache(&self, write: &EncodedWrite<'_>) {
+        if let Some(Change { value: Some(value), .. }) = write.transaction.changes.first()
+            && let Some(object) = &write.pending_object
+        {
+            self.cache.register_pending_write(value.clone(), object.clone());
+        }
+    }
+
+    /// Serializes and encrypts the new object, if there is one, and builds the transaction that writes it.
+    ///
+    /// `key` and `old` repeat those of `write` with a longer lifetime, so that the result outlives the parsed objects.
     pub(super) async fn encode_write<'a>(
         &self,
         context: &Context,
@@ -105,22 +121,38 @@ impl Engine {
     ) -> Result<EncodedWrite<'a>, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
+
+        // The `data` of a ControllerRevision keeps the client's formatting, if that differs from this server's.
         let raw_data = controller_revision::raw_data_to_store(context, write.kind, old, write.new);
-        let member = raw_data.as_deref().map(|text| (controller_revision::DATA, text)).or(raw.member);
-        let (json, pending_object) = write.new.map(|new| codec.write(key, new, RawParts { member, ..raw })).unzip();
-        // Managed fields, defaults and webhooks may have increased the nesting depth.
-        if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
-            return Err(decode::too_deep_error());
+        let raw = match &raw_data {
+            Some(text) => RawParts { member: Some((controller_revision::DATA, text.as_str())), ..raw },
+            None => raw,
+        };
+
+        // A delete has no new object, and leaves all three unset.
+        let mut json = None;
+        let mut pending_object = None;
+        let mut value = None;
+        if let Some(new) = write.new {
+            let (serialized, for_cache) = codec.write(key, new, raw);
+
+            // The request's depth was checked, but managed fields, defaults and webhooks may have increased it.
+            if !deep::is_within_depth_limit(&serialized) {
+                return Err(decode::too_deep_error());
+            }
+
+            value = Some(self.encryption.encrypt(&write.kind.group_resource(), key, serialized.clone())?);
+            json = Some(serialized);
+            pending_object = for_cache.map(Arc::new);
         }
-        let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), key, json.clone());
-        let value = json.as_ref().map(encrypt).transpose()?;
+
         let transaction = self.build_transaction(context, write, value, cause).await?;
-        let (name, pending_object) = (object_name(write).to_owned(), pending_object.flatten().map(Arc::new));
+        let name = object_name(write).to_owned();
         let created_uid = created_uid(write).map(str::to_owned);
         Ok(EncodedWrite { codec, key, name, old, created_uid, json, pending_object, cause, transaction })
     }
 
-    /// Builds the transaction: the change to this value, its linked writes, and the shard lease that fences it.
+    /// Builds the transaction that stores `value` at the object's key, or deletes that key, with all its conditions.
     async fn build_transaction(
         &self,
         context: &Context,
@@ -128,21 +160,30 @@ impl Engine {
         value: Option<Bytes>,
         cause: Option<Cause>,
     ) -> Result<Transaction, Status> {
+        // The key must still have the revision that the write was computed from. For a create that is 0: no such key.
         let expected = write.old.map_or(0, |(stored, _)| stored.revision);
+        // An Event is attached to a lease of the store, which deletes it when its time to live has passed.
         let lease = if write.new.is_some() { self.event_lease(context, write.kind).await? } else { 0 };
         let change = Change { key: write.key.to_owned(), expected_revision: Some(expected), value, lease, cause };
         let mut transaction = Transaction::new(change);
+
+        // The write also fails if the definition of a new custom resource changes, or if a test resets the cluster.
         transaction.guard = self.definition_guard(write)?;
         transaction.reset = self.reset_guard(context, write)?;
-        // Graceful deletion and finalizers take updates, and the controllers that make them need their Leases and
-        // their ServiceAccounts, which they create on first use.
+
+        // A full store still accepts the writes without which nothing could be deleted. Graceful deletion and finalizers
+        // take updates, and the controllers that make them need their Leases and their ServiceAccounts.
         let is_terminating = write.new.is_some_and(|new| !new["metadata"]["deletionTimestamp"].is_null());
         let is_account = write.key.contains("/serviceaccounts/kube-system/");
         transaction.is_needed_to_free_space = is_terminating || is_account || self.is_lease(write.key);
+
+        // Allocations, such as a Service's IPAddress, and the user's name are committed atomically with the object.
         for linked_write in write.linked_writes {
             transaction.changes.push(self.linked_change(context, linked_write, cause.as_ref())?);
         }
         self.record_user_for_change_feed(&mut transaction, context, cause);
+
+        // A controller worker sends a fence. Its shard must cover the object, and the store checks that it still holds it.
         if let Some(fence) = &context.fence {
             self.check_shard(context, fence, write).await?;
             transaction.fence_key = self.shard_lease_key(fence);
@@ -151,7 +192,7 @@ impl Engine {
         Ok(transaction)
     }
 
-    /// Records a successful write, and returns the version that was written.
+    /// Records a successful write, and returns the version that was written, for the response.
     async fn on_written(
         &self,
         context: &Context,
@@ -159,34 +200,43 @@ impl Engine {
         revision: i64,
     ) -> Result<Arc<Stored>, Status> {
         context.record_write(revision);
-        // A fenced writer does not wait for the cache: it sees the write through its watch, and has other keys queued.
+
+        // Wait for the watch cache, so that the client's next request to this server sees the write. A controller
+        // worker, which has a fence, sees it through its watch instead, and has other keys queued.
         if context.fence.is_none() {
             self.wait_for_cache(revision, context).await;
         }
-        // The cache has it by now, unless the cache lags, the object has changed since, or the store does not keep
-        // causes.
-        let cached = self.cache.get(&write.codec.kind.storage, write.key);
-        let is_this_write =
-            |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == write.cause.is_some();
-        match cached.filter(is_this_write) {
-            Some(stored) => Ok(stored),
-            None => write.written_version(revision),
+
+        // The cache's copy can be shared, unless the cache lags, the object has changed since, or the store is an etcd,
+        // which does not keep the cause.
+        if let Some(cached) = self.cache.get(&write.codec.kind.storage, write.key)
+            && cached.revision == revision
+            && cached.cause.is_some() == write.cause.is_some()
+        {
+            return Ok(cached);
         }
+        write.written_version(revision)
     }
 
-    /// Handles an object that did not match the expected version. After a create whose response was lost, it may be
-    /// this request's own object, which others may have changed since. The uid identifies it.
+    /// Interprets a write that found its key at another revision than expected. `current` is the key's value, if it exists.
     async fn on_conflict(
         &self,
         context: &Context,
         write: &EncodedWrite<'_>,
         current: Option<Box<KeyValue>>,
     ) -> Result<CommitOutcome, Status> {
-        let Some(kv) = current else { return Ok(CommitOutcome::Conflict(None)) };
+        let Some(kv) = current else {
+            return Ok(CommitOutcome::Conflict(None)); // The object was deleted meanwhile.
+        };
         let current = self.decode_stored(&write.codec.kind, &kv).await?;
-        if write.created_uid.as_deref() != Some(&*current.uid) {
+
+        let is_own_create = write.created_uid.as_deref() == Some(&*current.uid);
+        if !is_own_create {
             return Ok(CommitOutcome::Conflict(Some(Arc::new(current))));
         }
+
+        // The object has the uid that this request generated. So the create has succeeded, its response was lost, and
+        // the retry has met the result. Others may have changed the object since, so the response is its first version.
         context.record_write(kv.create_revision);
         self.wait_for_cache(kv.create_revision, context).await;
         write.written_version(kv.create_revision).map(CommitOutcome::Done)
@@ -276,7 +326,10 @@ pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
 
 /// The uid of the object, if the write creates it.
 fn created_uid<'a>(write: &Write<'a>) -> Option<&'a str> {
-    write.new.filter(|_| write.old.is_none()).map(meta::uid).filter(|uid| !uid.is_empty())
+    match (write.old, write.new) {
+        (None, Some(new)) => Some(meta::uid(new)).filter(|uid| !uid.is_empty()),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -91,35 +91,48 @@ impl Engine {
         self.finish(&admitted.call, request, &Ok(ApiResponse::proxied(code))).await
     }
 
-    /// The stages before a request is executed, in order. A rejected request still has a [`Call`], because it is
-    /// counted and audited like any other.
+    /// Runs the stages that precede a request's execution, and returns its permit to run or its rejection. A rejected
+    /// request still has a [`Call`], because it is counted and audited like any other.
     async fn enter(&self, request: &Request) -> (Call, Result<Permit, Status>) {
         let (mut context, arrived_at) = Self::new_context(request);
         self.stamp_arrival(&mut context);
+
+        // In a large cluster, the nodes' Lease renewals wait here briefly, so that they reach the store together.
         self.wait_for_heartbeat_batch(&request.info).await;
-        let authenticated = async {
+
+        // The deadline comes first, because authentication may call other services.
+        let authenticate = async {
             context.deadline = self.deadline(request, arrived_at)?;
             self.authenticate(&mut context, request).await
         };
-        let authenticated = authenticated.await;
+        let authenticated = authenticate.await;
+
+        // A request that has failed authentication is audited too. If both have failed, the audit's error is reported.
         let audited = self.audit_arrival(&mut context, request).await;
         if let Err(rejection) = audited.and(authenticated) {
             return (Call::untraced(context, arrived_at), Err(rejection));
         }
+
+        // The flow, by which API Priority and Fairness queues the request, and the trace both depend on the user.
         let flow = self.classify(&mut context, request, arrived_at);
         let call = self.start_trace(context, request, arrived_at);
-        let admitted = async {
+
+        // The request waits for a concurrency slot, and holds it during authorization too.
+        let admit = async {
             let permit = self.limits.admit(&call.context, flow.as_ref()).await?;
             call.within_deadline(self.authorize(&call.context, request)).await?;
             Ok(permit)
         };
-        let permit = call.catch_panic(admitted).await;
+        let permit = call.catch_panic(admit).await;
         (call, permit)
     }
 
+    /// Records a request's outcome in the trace, the metrics and the audit log, and hands it to the endpoint.
     async fn respond(&self, call: Call, request: &Request, mut outcome: Result<ApiResponse, Status>) -> Completion {
         let finished = self.finish(&call, request, &outcome);
         let guard = finished.await;
+
+        // A streamed response, such as a watch, is audited again when it ends and drops the guard.
         if let (Ok(response), Some(guard)) = (&mut outcome, guard) {
             response.attach_audit_guard(guard);
         }

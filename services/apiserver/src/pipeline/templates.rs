@@ -34,7 +34,7 @@ pub(super) struct Template {
     object: OnceLock<Value>,
     managed_fields: OnceLock<Vec<Value>>,
     /// The first Pod that had no errors and no warnings after admission.
-    pub(super) valid: OnceLock<Option<ValidPod>>,
+    valid: OnceLock<Option<ValidPod>>,
     pub(super) rendered: OnceLock<Rendered>,
 }
 
@@ -133,6 +133,16 @@ impl Template {
         let mut entries = self.managed_fields.get()?.clone();
         entries.iter_mut().for_each(|entry| entry["time"] = time::format(context.now).into());
         Some(entries)
+    }
+
+    /// Whether a Pod is certain to have no errors and no warnings, because an equivalent one had none.
+    pub(super) fn is_known_valid(&self, kind: &Kind, pod: &Value) -> bool {
+        matches!(self.valid.get(), Some(Some(valid)) if valid.covers(kind, pod))
+    }
+
+    /// Records a Pod that had no errors and no warnings, unless an earlier one is recorded.
+    pub(super) fn keep_valid(&self, pod: &Value) {
+        self.valid.get_or_init(|| ValidPod::new(pod));
     }
 
     pub(super) fn keep_managed_fields(&self, object: &Value) {

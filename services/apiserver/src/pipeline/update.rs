@@ -16,7 +16,7 @@ use super::ObjectBody;
 use super::deletion_plan::should_delete_during_update;
 use super::engine::{Engine, Target};
 use super::mutation::{self, RunAdmission};
-use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
+use super::write_op::{Attempt, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::error::timed_out;
 use crate::input::controller_revision;
@@ -93,7 +93,8 @@ pub(crate) struct Updated {
 // === impl Engine ===
 
 impl Engine {
-    /// Changes an object, or its `subresource`.
+    /// Changes an object, or its `subresource`. If another write comes first, the change is applied to the result of
+    /// that write, until the request's deadline.
     pub(crate) async fn update_object(
         &self,
         context: &Context,
@@ -106,13 +107,19 @@ impl Engine {
         let write = self.begin_update(context, target, subresource, options, admit);
         let key = self.key(&target.kind, &target.namespace, &target.name);
         let mut base = write.base_version(&key).await?;
-        // The request's own reservation covers only an object that was in the cache.
-        let uncached = base.stored.as_deref().filter(|_| base.is_latest);
-        let _reservation = self.memory.reserve(uncached.map_or(0, weigh_stored)).await?;
+
+        // The request has reserved memory for parsing the object only if that was in the cache, and not read just now.
+        let unreserved = match &base.stored {
+            Some(stored) if base.is_latest => weigh_stored(stored),
+            _ => 0,
+        };
+        let _reservation = self.memory.reserve(unreserved).await?;
+
         while !context.remaining().is_zero() {
             base = match self.try_update(&write, &key, &base, change, options).await {
-                Ok(Ok(updated)) => return Ok(updated),
-                Ok(Err(newer)) => newer,
+                Ok(Attempt::Done(updated)) => return Ok(updated),
+                Ok(Attempt::Outdated(newer)) => newer,
+                // The rejection is final unless the attempt started from a stale cache.
                 Err(rejection) => write.newer_base_for_retry(&key, &base, rejection).await?,
             };
         }
@@ -143,6 +150,7 @@ impl Engine {
         }
     }
 
+    /// Applies the change to the version `base`, takes the result through admission and validation, and writes it.
     async fn try_update(
         &self,
         write: &WriteOp<'_>,
@@ -150,77 +158,98 @@ impl Engine {
         base: &BaseVersion,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> AttemptResult<Updated> {
+    ) -> Result<Attempt<Updated>, Status> {
         let target = write.target;
         let Some(stored) = &base.stored else {
             return self.create_on_update(write, key, change, options).await;
         };
-        if let Some(uid) = change.uid().filter(|uid| **uid != *stored.uid) {
+
+        // A uid in the request is a precondition: the object must not have been deleted and created again.
+        if let Some(uid) = change.uid()
+            && *uid != *stored.uid
+        {
             return Err(uid_conflict(target, key, uid, &stored.uid));
         }
+
         let old = self.convert(&target.kind, stored).await?;
         let mut new = change.apply(Some(&old)).await?;
         check_identity(&mut new, target)?;
-        // Internal writes are tracked only if they specify a field manager.
+
+        // Record which fields the client has changed, before admission changes others. A write that skips admission,
+        // such as the API server's own, is tracked only if it specifies a field manager.
         if write.admit == RunAdmission::Yes || !options.field_manager.is_empty() {
             write.field_manager(options).track(Some(&old), &mut new).await;
         }
+
         write.mutate(&mut new, Some(&old)).await?;
         check_version(target, &mut new, stored)?;
         preserve_system_fields(&mut new, &old);
+
         let linked_writes = write.validate(&mut new, Some((stored, &old)), None).await?.linked_writes;
         target.kind.normalize_for_storage(&mut new);
         change.validate(&new, &old).await?;
 
+        // An update that changes nothing is not written, so that it causes no watch event.
         if is_unchanged(&new, &old) {
-            // The update is a no-op, but the cache may be stale, and a stale version must not be returned.
+            // No transaction will compare the revision, so a version from the cache is confirmed by a read.
             let newest = if base.is_latest { base.stored.clone() } else { write.read_latest(key).await?.stored };
             let Some(current) = newest.as_ref().filter(|newest| newest.revision == stored.revision) else {
-                return Ok(Err(BaseVersion { stored: newest, is_latest: true }));
+                return Ok(Attempt::Outdated(BaseVersion { stored: newest, is_latest: true }));
             };
+
             if !self.needs_rewrite(&target.kind, current, &old).await? {
                 let object = self.response_object(&target.kind, stored.clone()).await?;
-                return Ok(Ok(Updated { object, created: false }));
+                return Ok(Attempt::Done(Updated { object, created: false }));
             }
-            // The field managers keep their timestamps.
+
+            // The stored form is outdated, for example after a key rotation, so the object is written after all. Writing
+            // the old one keeps the timestamps of its field managers.
             new.clone_from(&old);
         }
+
         if options.dry_run {
-            return Ok(Ok(Updated { object: super::versions::dry_run_result(&target.kind, new), created: false }));
+            let object = super::versions::dry_run_result(&target.kind, new);
+            return Ok(Attempt::Done(Updated { object, created: false }));
         }
         self.write_update(write, key, (stored, old), new, linked_writes).await
     }
 
-    /// Creates the missing target of an update, if the change allows that.
+    /// Handles an update of an object that does not exist. A server-side apply creates it, and so does a PUT for some kinds.
     async fn create_on_update(
         &self,
         write: &WriteOp<'_>,
         key: &str,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> AttemptResult<Updated> {
+    ) -> Result<Attempt<Updated>, Status> {
         let target = write.target;
         if !write.subresource.is_empty() || !change.can_create(&target.kind) {
             return Err(target.not_found());
         }
+
+        // A request with a uid is meant for one particular object, which is gone.
         if let Some(uid) = change.uid() {
             return Err(uid_conflict(target, key, uid, ""));
         }
+
         let mut object = change.apply(None).await?;
         check_identity(&mut object, target)?;
+        // An update may have a resourceVersion, but a create rejects one.
         meta::set_resource_version(&mut object, "");
+
         match self.create_object(write.context, target, object, options, write.admit).await {
-            Ok(object) => Ok(Ok(Updated { object, created: true })),
-            // Another client created it first, so update that object.
+            Ok(object) => Ok(Attempt::Done(Updated { object, created: true })),
+            // Another client created it first, so the next attempt updates that object, unless it is gone again.
             Err(rejection) if rejection.reason == Reason::AlreadyExists => {
                 let newest = write.read_latest(key).await?;
-                if newest.stored.is_some() { Ok(Err(newest)) } else { Err(rejection) }
+                if newest.stored.is_some() { Ok(Attempt::Outdated(newest)) } else { Err(rejection) }
             }
             Err(rejection) => Err(rejection),
         }
     }
 
-    /// Writes the updated object, or deletes it if nothing blocks its deletion any more.
+    /// Writes the updated object. If the update removes the last obstacle to the deletion of a terminating object, such as
+    /// a finalizer, it deletes the object instead.
     async fn write_update(
         &self,
         write: &WriteOp<'_>,
@@ -228,27 +257,35 @@ impl Engine {
         (stored, old): (&Stored, Value),
         new: Value,
         mut linked_writes: Vec<LinkedWrite>,
-    ) -> AttemptResult<Updated> {
+    ) -> Result<Attempt<Updated>, Status> {
         let kind = &write.target.kind;
-        let (new, last) = if should_delete_during_update(kind, &new, &old) {
-            linked_writes.extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(&old)).unwrap_or_default());
-            (None, Some(self.round_trip(kind, new).await?))
-        } else {
-            (Some(new), None)
-        };
-        let stored = match write.replace(key, (stored, Cow::Owned(old)), new, linked_writes).await? {
-            Ok(stored) => stored,
-            Err(newer) => return Ok(Err(newer)),
-        };
-        let object = match last {
-            // The response is the object's last state, without its finalizers.
-            Some(mut last) => {
-                meta::set_resource_version(&mut last, &stored.revision.to_string());
-                ObjectBody::Value(last)
+
+        let mut to_store = None;
+        let mut last_state = None;
+        if should_delete_during_update(kind, &new, &old) {
+            // The same transaction releases what was allocated for the object, such as a Service's address.
+            if let Some(allocations) = self.linked_writes_for(kind)? {
+                linked_writes.extend(allocations.delete(&old));
             }
-            None => self.response_object(kind, stored).await?,
+            last_state = Some(self.round_trip(kind, new).await?);
+        } else {
+            to_store = Some(new);
+        }
+
+        let written = match write.replace(key, (stored, Cow::Owned(old)), to_store, linked_writes).await? {
+            Attempt::Done(written) => written,
+            Attempt::Outdated(newer) => return Ok(Attempt::Outdated(newer)),
         };
-        Ok(Ok(Updated { object, created: false }))
+
+        let object = match last_state {
+            // The store never held the state without the finalizers, but the response shows it.
+            Some(mut last_state) => {
+                meta::set_resource_version(&mut last_state, &written.revision.to_string());
+                ObjectBody::Value(last_state)
+            }
+            None => self.response_object(kind, written).await?,
+        };
+        Ok(Attempt::Done(Updated { object, created: false }))
     }
 }
 

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
-use trireme_kinds::ValidPod;
 use trireme_machinery::codec::deep;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::status::Status;
@@ -61,8 +60,21 @@ pub(super) type OldObject<'a> = (&'a Stored, &'a Value);
 /// An [`OldObject`] whose parsed form can be freed once the write is encoded.
 pub(super) type ReplacedObject<'a> = (&'a Stored, Cow<'a, Value>);
 
-/// The result of an attempt. The inner error is the conflicting version.
-pub(super) type AttemptResult<T> = Result<Result<T, BaseVersion>, Status>;
+/// How an attempt to update or delete an object has ended, unless the request was rejected.
+pub(super) enum Attempt<T> {
+    Done(T),
+    /// The attempt started from a version that is no longer current. The next one starts from this version.
+    Outdated(BaseVersion),
+}
+
+/// Why an object counts as valid by the rules of its kind.
+#[derive(PartialEq, Eq)]
+enum Validity {
+    /// The rules were run on it.
+    Checked,
+    /// It is a Pod that is equivalent to one that its template has recorded as valid.
+    KnownFromTemplate,
+}
 
 /// The result of validation.
 pub(super) struct Validated {
@@ -104,19 +116,25 @@ impl WriteOp<'_> {
         Ok(BaseVersion { stored: stored.map(Arc::new), is_latest: true })
     }
 
-    /// Returns a newer version to retry a rejected write with, since the cache may be stale. Returns `rejection` if
-    /// there is none.
+    /// Decides whether a rejected write is tried again. The first attempt starts from the cache, so it may have been
+    /// rejected only because the cache lags. Returns the store's newer version in that case, and otherwise `rejection`.
     pub(super) async fn newer_base_for_retry(
         &self,
         key: &str,
         base: &BaseVersion,
         rejection: Status,
     ) -> Result<BaseVersion, Status> {
-        if base.is_latest || self.reached_store.load(Ordering::Relaxed) || rejection.is_timeout() {
+        // A write that has reached the store may have committed despite the error, and must not be applied twice.
+        let may_have_committed = self.reached_store.load(Ordering::Relaxed);
+        if base.is_latest || may_have_committed || rejection.is_timeout() {
             return Err(rejection);
         }
+
         let latest = self.read_latest(key).await?;
-        if latest.revision() == base.revision() { Err(rejection) } else { Ok(latest) }
+        if latest.revision() == base.revision() {
+            return Err(rejection); // The cache was current.
+        }
+        Ok(latest)
     }
 
     /// Returns the field manager that tracks this write.
@@ -136,47 +154,74 @@ impl WriteOp<'_> {
         Ok(())
     }
 
-    /// Prepares and validates the object. It must then be normalized for storage.
+    /// Runs every step between mutating admission and storage: allocations, the kind's preparation and rules, further
+    /// authorization, and validating admission. `old` is `None` for a create. The caller then normalizes the object.
     pub(super) async fn validate(
         &self,
         object: &mut Value,
         old: Option<OldObject<'_>>,
         template: Option<&Template>,
     ) -> Result<Validated, Status> {
-        let (context, kind) = (self.context, &self.target.kind);
+        let context = self.context;
+        let kind = &self.target.kind;
         let old_value = old.map(|(_, old_value)| old_value);
-        if let Some(error) = kind.custom.as_ref().and_then(|custom| custom.check_defaulted(object, old_value)) {
+
+        // A custom resource was not defaulted if that would have added too much. This is checked first, because the
+        // following steps may drop the part that was too large.
+        if let Some(custom) = &kind.custom
+            && let Some(error) = custom.check_defaulted(object, old_value)
+        {
             return Err(kind.invalid(meta::name(object), vec![error]));
         }
+
+        // Allocations, such as a Service's cluster IP, are written into the object, so they precede its validation.
         let linked_writes = self.linked_writes(object, old_value).await?;
-        // The kind's rules drop a reference to another namespace, as they must without this gate.
-        let keeps_source = self.engine.gates.cross_namespace_volume_data_source
-            && kind.storage == "persistentvolumeclaims"
-            && self.subresource.is_empty();
-        let source = keeps_source.then(|| object["spec"]["dataSourceRef"].clone());
-        match old_value {
-            None => {
-                kind.hooks.warnings_before_create(object).into_iter().for_each(|warning| context.warn(warning));
-                mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks));
-            }
-            Some(old_value) => update::prepare(context, kind, self.subresource, object, old_value),
-        }
-        if let Some(source) = source.filter(|source| source["namespace"].as_str().is_some_and(|it| !it.is_empty())) {
-            object["spec"]["dataSourceRef"] = source;
-        }
+        self.prepare_for_kind(object, old_value);
+
+        // Some content needs permissions beyond the verb: the rules of a role, and parts of a ResourceClaim.
         self.forbid_escalation(object, old_value).await?;
-        let guard = devices::ClaimAuthorizer {
+        let claim_authorizer = devices::ClaimAuthorizer {
             context,
             authorizer: &self.engine.components()?.authorizer,
             objects: self.engine,
         };
-        let errors = guard.authorization_errors(kind, self.subresource, object, old_value).await;
-        let matches_template = self.check_rules(object, old, template, errors)?;
+        let claim_errors = claim_authorizer.authorization_errors(kind, self.subresource, object, old_value).await;
+
+        let validity = self.check_rules(object, old, template, claim_errors)?;
+
+        // An update or a patch that creates its object has been authorized only for its own verb so far.
         if old_value.is_none() && self.admit == RunAdmission::Yes {
             self.engine.authorize_create(context).await?;
         }
+
         self.admit_validating(object, old_value).await?;
-        Ok(Validated { linked_writes, matches_template })
+        Ok(Validated { linked_writes, matches_template: validity == Validity::KnownFromTemplate })
+    }
+
+    /// Lets the kind set or drop the fields that a client does not control, such as the status of a new object.
+    fn prepare_for_kind(&self, object: &mut Value, old: Option<&Value>) {
+        let context = self.context;
+        let kind = &self.target.kind;
+
+        // The kind drops a claim's reference to another namespace, and does not know the feature gate that allows one.
+        let allows_other_namespace = self.engine.gates.cross_namespace_volume_data_source
+            && kind.storage == "persistentvolumeclaims"
+            && self.subresource.is_empty();
+        let data_source = if allows_other_namespace { object["spec"]["dataSourceRef"].clone() } else { Value::Null };
+
+        match old {
+            None => {
+                for warning in kind.hooks.warnings_before_create(object) {
+                    context.warn(warning);
+                }
+                mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks));
+            }
+            Some(old) => update::prepare(context, kind, self.subresource, object, old),
+        }
+
+        if data_source["namespace"].as_str().is_some_and(|namespace| !namespace.is_empty()) {
+            object["spec"]["dataSourceRef"] = data_source;
+        }
     }
 
     async fn linked_writes(&self, object: &mut Value, old: Option<&Value>) -> Result<Vec<LinkedWrite>, Status> {
@@ -190,41 +235,55 @@ impl WriteOp<'_> {
         }
     }
 
-    /// Rejects the object with these errors and the kind's, or else reports the kind's warnings. Returns whether the
-    /// template has made that unnecessary.
+    /// Runs the validation rules of the object's kind. Rejects the object if they or the caller have found `errors`, and
+    /// otherwise adds the kind's warnings to the response.
     fn check_rules(
         &self,
         object: &Value,
         old: Option<OldObject<'_>>,
-        template: Option<&Template>,
+        mut template: Option<&Template>,
         mut errors: ErrorList,
-    ) -> Result<bool, Status> {
+    ) -> Result<Validity, Status> {
         let context = self.context;
         let kind = &self.target.kind;
         let _step = context.trace.step("validate");
-        let validated = mutation::object_to_validate(context, self.subresource, self.admit, object);
-        let template = template.filter(|_| errors.is_empty() && matches!(validated, Cow::Borrowed(_)));
-        if template.and_then(|template| template.valid.get()?.as_ref()).is_some_and(|valid| valid.covers(kind, object))
-        {
-            return Ok(true);
+
+        // The rules must see the lists and maps that were sent empty. If the object has lost any, this is a copy with them.
+        let as_sent = mutation::object_to_validate(context, self.subresource, self.admit, object);
+
+        // A template knows nothing of the caller's errors or of such a copy, so it is neither used nor filled then.
+        if !errors.is_empty() || matches!(as_sent, Cow::Owned(_)) {
+            template = None;
         }
+        if template.is_some_and(|template| template.is_known_valid(kind, object)) {
+            return Ok(Validity::KnownFromTemplate);
+        }
+
         errors.extend(match old {
-            None => mutation::with_kind_context(context, |hooks| kind.validate_create(&validated, hooks)),
-            Some(old) => update::validation_errors(context, kind, self.subresource, &validated, old),
+            None => mutation::with_kind_context(context, |hooks| kind.validate_create(&as_sent, hooks)),
+            Some(old) => update::validation_errors(context, kind, self.subresource, &as_sent, old),
         });
         if !errors.is_empty() {
             return Err(kind.invalid(meta::name(object), errors));
         }
-        // A status update gets no warnings about the rest of the object.
+
         let warnings = match self.subresource {
             "" => mutation::with_kind_context(context, |hooks| kind.warnings(object, old.map(|(_, old)| old), hooks)),
+            // A write to a subresource, such as the status, gets no warnings about the rest of the object.
             other => kind.strategies.get(other).map(|strategy| strategy.warnings(object)).unwrap_or_default(),
         };
-        if let Some(template) = template.filter(|_| warnings.is_empty()) {
-            template.valid.get_or_init(|| ValidPod::new(object));
+
+        // Pods that match the template skip this function's rules, so they would miss any warning.
+        if let Some(template) = template
+            && warnings.is_empty()
+        {
+            template.keep_valid(object);
         }
-        warnings.into_iter().for_each(|warning| context.warn(warning));
-        Ok(false)
+
+        for warning in warnings {
+            context.warn(warning);
+        }
+        Ok(Validity::Checked)
     }
 
     /// Runs validating admission on the final object. Plugins can no longer change it.
@@ -260,7 +319,8 @@ impl WriteOp<'_> {
         chain.validate(&attributes).await
     }
 
-    /// Replaces the old object, which is absent for a create. A new object of `None` deletes it.
+    /// Writes `new` over `old` in one transaction of the store. Without `old` it is a create, and without `new` a delete.
+    /// `raw` has the parts of `new` that are serialized already.
     pub(super) async fn persist(
         &self,
         key: &str,
@@ -269,48 +329,66 @@ impl WriteOp<'_> {
         linked_writes: Vec<LinkedWrite>,
         mut raw: RawParts<'_>,
     ) -> Result<CommitOutcome, Status> {
-        let (engine, kind) = (self.engine, &self.target.kind);
+        let engine = self.engine;
+        let kind = &self.target.kind;
+
+        // Both objects are needed in the kind's storage version. The caller has them in the requested version, which
+        // is usually the same. If it is not, the old object is parsed from its stored form below.
         let stored_kind = engine.codec(kind)?.kind;
         let mut new = match new {
             Some(new) => Some(engine.to_storage_version(kind, &stored_kind, new).await?),
             None => None,
         };
-        let (stored, old) = old.unzip();
-        // Usually the storage version is the requested one, which is already parsed.
-        let mut old = old.filter(|_| kind.api_version() == stored_kind.api_version());
+        let (stored, mut old) = old.unzip();
+        if old.is_some() && kind.api_version() != stored_kind.api_version() {
+            old = None;
+        }
+
         self.reached_store.store(true, Ordering::Relaxed);
         loop {
-            // The parsed objects are freed before the store is called. The next request then reuses their memory while
-            // it is in the CPU's caches.
+            // The parsed objects move into this block, so that they are freed before the store is called. The next
+            // request then reuses their memory while it is in the CPU's caches.
             let mut encoded = {
-                let (old, new) = (old.take().or_else(|| Some(Cow::Owned(stored?.value()))), new.take());
-                let (old, new) = (stored.zip(old.as_deref()), new.as_ref());
-                let write = Write { kind: &stored_kind, key, old, new, linked_writes: &linked_writes };
+                let old = old.take().or_else(|| stored.map(|stored| Cow::Owned(stored.value())));
+                let new = new.take();
+                let write = Write {
+                    kind: &stored_kind,
+                    key,
+                    old: stored.zip(old.as_deref()),
+                    new: new.as_ref(),
+                    linked_writes: &linked_writes,
+                };
                 engine.encode_write(self.context, (key, stored), &write, std::mem::take(&mut raw)).await?
             };
+
             match engine.commit(self.context, &mut encoded).await {
+                // As upstream does, try an object that is too large for the store once more without its managed fields.
                 Err(rejection) if self.may_drop_managed_fields && rejection == Error::TooLarge.status() => {
-                    new = encoded.json.and_then(|json| deep::from_slice(&json).ok());
-                    new.as_mut().and_then(|new| tree::remove(new, &["metadata", "managedFields"])).ok_or(rejection)?;
+                    let Some(smaller) = encoded.json.as_deref().and_then(without_managed_fields) else {
+                        return Err(rejection); // It has none to drop.
+                    };
+                    new = Some(smaller);
                 }
                 outcome => return outcome,
             }
         }
     }
 
-    /// Writes over an existing object, which may have changed concurrently.
+    /// Writes `new` over an existing object, or deletes that object if `new` is `None`.
     pub(super) async fn replace(
         &self,
         key: &str,
         old: ReplacedObject<'_>,
         new: Option<Value>,
         linked_writes: Vec<LinkedWrite>,
-    ) -> AttemptResult<Arc<Stored>> {
-        Ok(match self.persist(key, Some(old), new, linked_writes, RawParts::default()).await? {
-            CommitOutcome::Done(stored) => Ok(stored),
-            CommitOutcome::Conflict(stored) => Err(BaseVersion { stored, is_latest: true }),
-            CommitOutcome::LinkedKeyExists(_) => Err(self.read_latest(key).await?),
-        })
+    ) -> Result<Attempt<Arc<Stored>>, Status> {
+        match self.persist(key, Some(old), new, linked_writes, RawParts::default()).await? {
+            CommitOutcome::Done(stored) => Ok(Attempt::Done(stored)),
+            // Another write came first. The failed transaction has returned the current version.
+            CommitOutcome::Conflict(stored) => Ok(Attempt::Outdated(BaseVersion { stored, is_latest: true })),
+            // An address or port that this attempt allocated was taken meanwhile. The next attempt allocates again.
+            CommitOutcome::LinkedKeyExists(_) => Ok(Attempt::Outdated(self.read_latest(key).await?)),
+        }
     }
 
     fn attributes<'b>(&'b self, object: Option<&'b mut Value>, old: Option<&'b Value>) -> Attributes<'b> {
@@ -329,4 +407,11 @@ impl WriteOp<'_> {
             versions: Versions::new(self.withholds_object),
         }
     }
+}
+
+/// Parses an object and removes its managed fields. Returns `None` if it has none.
+fn without_managed_fields(json: &[u8]) -> Option<Value> {
+    let mut object: Value = deep::from_slice(json).ok()?;
+    tree::remove(&mut object, &["metadata", "managedFields"])?;
+    Some(object)
 }

@@ -45,23 +45,29 @@ impl Multiplexer {
         Arc::new(Self { calls, kv, store })
     }
 
-    /// Runs a transaction. `quota` lets it exceed the store's quota.
+    /// Runs a transaction on the shared stream, or else as a unary call. `quota` lets it exceed the store's quota.
     pub(super) async fn txn(
         self: Arc<Self>,
         txn: &TxnRequest,
         quota: Option<&'static str>,
         deadline: Instant,
     ) -> Result<TxnResponse, Status> {
+        // The channel is closed once the member has turned out to have no stream. A large transaction stays off the
+        // stream, because it would delay the calls behind it.
         if !self.calls.is_closed() && txn.encoded_len() <= MAX_TXN_BYTES {
+            // A call on a stream has no gRPC metadata, so it carries its trace context and its quota itself.
             let parent = Hop::Store.propagate(trireme_telemetry::current()).filter(|parent| parent.sampled());
             let mut call = Call::default();
             call.traceparent = parent.map(String::from).unwrap_or_default();
             call.quota = quota.unwrap_or_default().to_owned();
             call.request = Some(call::Request::Txn(txn.clone()));
+
+            // `None` means that the member has no stream and has not received the call, so it is safe to send again.
             if let Some(outcome::Response::Txn(response)) = self.send(call, deadline).await? {
                 return Ok(response);
             }
         }
+
         let mut request = tonic::Request::new(txn.clone());
         if let Some(quota) = quota {
             request.metadata_mut().insert(QUOTA_METADATA, tonic::metadata::MetadataValue::from_static(quota));
@@ -96,25 +102,33 @@ impl Multiplexer {
     }
 }
 
-/// Opens a stream whenever there is a call, until the member turns out to have none.
+/// Owns the stream to one member: opens it for the first call, and again for the first call after it has ended.
+/// Exits when the [`Multiplexer`] is dropped, or when the member turns out to have no such stream.
 async fn run(mut client: MultiplexClient<Channel>, mut calls: Calls) {
     while let Some(first) = calls.recv().await {
         let (sender, outgoing) = mpsc::unbounded_channel();
         let mut stream = Stream { sender, next_id: 0, in_flight: HashMap::new() };
         stream.send(first);
-        let result = match client.calls(UnboundedReceiverStream::new(outgoing)).await {
-            Ok(outcomes) => Err(stream.serve(outcomes.into_inner(), &mut calls).await),
+
+        // Serve calls until the stream ends, and then choose the reply for those that are left without one.
+        let last_reply = match client.calls(UnboundedReceiverStream::new(outgoing)).await {
+            Ok(outcomes) => {
+                let reason = stream.serve(outcomes.into_inner(), &mut calls).await;
+                Err(Status::unavailable(reason.message()))
+            }
+            // The member is an etcd or an earlier release. These callers and all later ones make unary calls instead.
             Err(status) if status.code() == Code::Unimplemented => {
                 calls.close();
                 Ok(None)
             }
-            Err(status) => Err(status),
+            Err(status) => Err(Status::unavailable(status.message())),
         };
-        // Calls that are queued fail too, so that they move to another member at once.
-        let result = result.map_err(|status| Status::unavailable(status.message()));
+
+        // Calls that are still queued get that reply too, so that after a failure they move to another member at once.
         let queued = std::iter::from_fn(|| calls.try_recv().ok()).map(|(_, reply)| reply);
         for reply in stream.in_flight.into_values().chain(queued) {
-            let _ = reply.send(result.clone());
+            // The caller may have stopped waiting.
+            let _ = reply.send(last_reply.clone());
         }
     }
 }

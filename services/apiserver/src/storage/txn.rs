@@ -5,7 +5,9 @@ use tokio::time::Instant;
 use trireme_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use trireme_proto::etcdserverpb::request_op::Request as Op;
 use trireme_proto::etcdserverpb::response_op::Response as OpResponse;
-use trireme_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use trireme_proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+};
 use trireme_proto::mvccpb::KeyValue;
 use trireme_proto::resources::v1::Fence;
 use trireme_proto::store::v1::{self as store, QUOTA_EXEMPT, QUOTA_RESERVE};
@@ -102,70 +104,96 @@ impl Transaction {
         Self { changes, time, ..Self::default() }
     }
 
-    /// Commits the transaction at most once. If an attempt gets no response and the retry finds this transaction's
-    /// version in place, the write counts as successful.
+    /// Sends the transaction to the store, and commits it at most once, even if the client has to send it again.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
-        let is_delete = self.changes.first().is_some_and(|change| change.value.is_none());
-        let quota = if is_delete || self.is_exempt_from_quota {
-            Some(QUOTA_EXEMPT)
-        } else {
-            self.is_needed_to_free_space.then_some(QUOTA_RESERVE)
-        };
-        let result = client.txn(&request, quota, deadline).await?;
+        let result = client.txn(&request, self.quota(), deadline).await?;
+
         let reply = result.response;
         let revision = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.succeeded {
             return Ok(Outcome::Written(revision));
         }
-        let mut ranges = reply.responses.into_iter().map(|response| match response.response {
-            Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
-            _ => None,
-        });
-        let compared_count = self.compared_count().count();
-        let current: Vec<Option<KeyValue>> = ranges.by_ref().take(compared_count).collect();
+
+        // A comparison has failed, so the store has read every compared key instead: those of the changes first, and
+        // then those of the fence and the guards.
+        let mut reads = reply.responses.into_iter().map(value_read_by);
+        let current: Vec<Option<KeyValue>> = reads.by_ref().take(self.compared_changes().count()).collect();
+
+        // An earlier attempt got no response. If it was committed, the retry has failed only because of that.
         if result.retried {
             if let Some(revision) = self.find_lost_write(&current, revision) {
                 return Ok(Outcome::Written(revision));
             }
-            let read = |key, revision| read_at(client, key, revision, deadline);
-            if let Some(revision) = self.find_lost_update(&current, read).await? {
+            let lost_update = self.find_lost_update(&current, |key, revision| read_at(client, key, revision, deadline));
+            if let Some(revision) = lost_update.await? {
                 return Ok(Outcome::Written(revision));
             }
+            // The created object may have been changed since. The caller recognizes its own by the uid.
             if let Some(existing) = self.find_lost_create(&current) {
                 return Ok(Outcome::Conflict { index: 0, current: Some(Box::new(existing)) });
             }
         }
+
+        self.explain_failure(current, reads)
+    }
+
+    /// How far the transaction may exceed the store's quota. A delete always may, since it frees space.
+    fn quota(&self) -> Option<&'static str> {
+        let is_delete = self.changes.first().is_some_and(|change| change.value.is_none());
+        if is_delete || self.is_exempt_from_quota {
+            Some(QUOTA_EXEMPT)
+        } else if self.is_needed_to_free_space {
+            Some(QUOTA_RESERVE)
+        } else {
+            None
+        }
+    }
+
+    /// Finds the comparison that has failed. `current` has the values of the changes' keys, and `conditions` yields
+    /// those of the fence, the guard and the reset, in that order, for each of them that the transaction has.
+    fn explain_failure(
+        &self,
+        current: Vec<Option<KeyValue>>,
+        mut conditions: impl Iterator<Item = Option<KeyValue>>,
+    ) -> Result<Outcome, Error> {
+        // The fence comes before any conflict, because a writer that has lost its shard lease must not retry.
         if let Some(fence) = &self.fence {
-            let epoch = ranges.next().flatten().map_or(0, |kv| kv.mod_revision);
+            let epoch = revision_of(conditions.next().flatten().as_ref());
             if epoch != fence.epoch {
                 return Ok(Outcome::ShardLeaseLost { epoch });
             }
         }
+
+        // The guard is the definition of a custom resource that is being created.
         if let Some(guard) = &self.guard {
-            let current = ranges.next().flatten();
-            if current.as_ref().map_or(0, |kv| kv.mod_revision) != guard.revision {
-                return Ok(Outcome::GuardChanged { current: current.map(Box::new) });
+            let value = conditions.next().flatten();
+            if revision_of(value.as_ref()) != guard.revision {
+                return Ok(Outcome::GuardChanged { current: value.map(Box::new) });
             }
         }
-        if self
-            .reset
-            .as_ref()
-            .is_some_and(|reset| ranges.next().flatten().map_or(0, |kv| kv.mod_revision) != reset.revision)
+
+        // A test has begun to reset the cluster since the request arrived.
+        if let Some(reset) = &self.reset
+            && revision_of(conditions.next().flatten().as_ref()) != reset.revision
         {
             return Ok(Outcome::Overtaken);
         }
-        for ((index, change), current) in self.compared_count().zip(current) {
-            if change.expected_revision != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
-                return Ok(Outcome::Conflict { index, current: current.map(Box::new) });
+
+        // Another writer has changed, created or deleted one of the keys.
+        for ((index, change), value) in self.compared_changes().zip(current) {
+            if change.expected_revision != Some(revision_of(value.as_ref())) {
+                return Ok(Outcome::Conflict { index, current: value.map(Box::new) });
             }
         }
+
         // The comparisons hold now but failed a moment ago. That would mean a version was restored, which etcd cannot
         // do.
         Err(Error::UnexplainedTxnFailure)
     }
 
-    fn compared_count(&self) -> impl Iterator<Item = (usize, &Change)> {
+    /// The changes that expect a revision, each with its index.
+    fn compared_changes(&self) -> impl Iterator<Item = (usize, &Change)> {
         self.changes.iter().enumerate().filter(|(_, change)| change.expected_revision.is_some())
     }
 
@@ -173,7 +201,7 @@ impl Transaction {
     /// state. A created object has a uid that this server generated, so it cannot be another writer's.
     fn find_lost_write(&self, current: &[Option<KeyValue>], store_revision: i64) -> Option<i64> {
         let mut revision = None;
-        for ((_, change), current) in self.compared_count().zip(current) {
+        for ((_, change), current) in self.compared_changes().zip(current) {
             match (&change.value, current) {
                 (Some(intended), Some(kv)) if change.expected_revision == Some(0) && *intended == kv.value => {
                     revision = Some(kv.mod_revision);
@@ -185,11 +213,8 @@ impl Transaction {
         revision
     }
 
-    /// Returns the revision of this transaction's update, by looking up the version after the expected one in the key's
-    /// history. If that were mistaken for a conflict, a patch would be applied twice.
-    ///
-    /// The value does not identify the writer: two writers that increment the same version write the same value, and
-    /// only one may win. The cause does. A stock etcd stores no causes, so there the outcome stays unknown.
+    /// Finds out whether an attempt whose response was lost has committed this transaction's update, and returns its
+    /// revision if so. If that update were mistaken for another writer's, a patch would be applied twice.
     async fn find_lost_update<F>(
         &self,
         current: &[Option<KeyValue>],
@@ -201,18 +226,28 @@ impl Transaction {
         let Some(change @ Change { expected_revision: Some(expected @ 1..), value: Some(intended), .. }) =
             self.changes.first()
         else {
-            return Ok(None);
+            return Ok(None); // The transaction is not an update.
         };
-        let (mut version, mut successor) = (current.first().cloned().flatten(), None);
-        while let Some(newer) = version.filter(|kv| kv.mod_revision > *expected) {
+
+        // Others may have written since, so walk back through the key's history to the version after the expected one.
+        let mut version = current.first().cloned().flatten();
+        let mut successor = None;
+        while let Some(newer) = version
+            && newer.mod_revision > *expected
+        {
             version = read_at(newer.key.clone(), newer.mod_revision - 1).await?;
             successor = Some(newer);
         }
-        let Some(same_value) = successor.filter(|kv| kv.value == *intended) else { return Ok(None) };
-        let cause = same_value
-            .cause
-            .ok_or_else(|| Error::StoreTimeout("cannot determine whether the write was applied".to_owned()))?;
-        Ok((cause == self.cause(change)).then_some(same_value.mod_revision))
+        let Some(successor) = successor.filter(|successor| successor.value == *intended) else {
+            return Ok(None); // That version is another writer's, or there is none.
+        };
+
+        // The value does not identify the writer: two writers that increment the same version write the same value,
+        // and only one may win. The cause does. A stock etcd stores no causes, so there the outcome stays unknown.
+        let Some(cause) = successor.cause else {
+            return Err(Error::StoreTimeout("cannot determine whether the write was applied".to_owned()));
+        };
+        if cause == self.cause(change) { Ok(Some(successor.mod_revision)) } else { Ok(None) }
     }
 
     fn cause(&self, change: &Change) -> store::Cause {
@@ -226,20 +261,23 @@ impl Transaction {
         first.and_then(|_| current.first().cloned().flatten())
     }
 
+    /// Builds etcd's form of the transaction: if every comparison holds, apply the changes, and otherwise read the keys.
     fn request(&self) -> TxnRequest {
         let mut request = TxnRequest::default();
-        for (_, change) in self.compared_count() {
-            request.compare.push(mod_revision_equals(&change.key, change.expected_revision.unwrap_or_default()));
-            request.failure.push(range_op(&change.key));
+
+        // Each comparison has a read in the failure branch, in the same order, from which `run` learns which one failed.
+        for (_, change) in self.compared_changes() {
+            require_revision(&mut request, &change.key, change.expected_revision.unwrap_or_default());
         }
+        // A writer holds its shard lease as long as the Lease has the revision at which it was acquired, its epoch.
         if let Some(fence) = &self.fence {
-            request.compare.push(mod_revision_equals(&self.fence_key, fence.epoch));
-            request.failure.push(range_op(&self.fence_key));
+            require_revision(&mut request, &self.fence_key, fence.epoch);
         }
         for guard in self.guard.iter().chain(&self.reset) {
-            request.compare.push(mod_revision_equals(&guard.key, guard.revision));
-            request.failure.push(range_op(&guard.key));
+            require_revision(&mut request, &guard.key, guard.revision);
         }
+
+        // The store keeps each change's cause with its revision, so that watchers can continue the trace.
         for change in &self.changes {
             let key = Bytes::copy_from_slice(change.key.as_bytes());
             let cause = Some(self.cause(change));
@@ -275,6 +313,25 @@ pub(crate) fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
         }
     }
     batches
+}
+
+/// Makes a transaction conditional on a key's revision, and makes it read that key if any condition fails.
+fn require_revision(request: &mut TxnRequest, key: &str, revision: i64) {
+    request.compare.push(mod_revision_equals(key, revision));
+    request.failure.push(range_op(key));
+}
+
+/// The value that a read of one key has found.
+fn value_read_by(response: ResponseOp) -> Option<KeyValue> {
+    match response.response {
+        Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
+        _ => None,
+    }
+}
+
+/// The revision of a key's last change. As in a comparison, it is 0 if the key does not exist.
+fn revision_of(value: Option<&KeyValue>) -> i64 {
+    value.map_or(0, |kv| kv.mod_revision)
 }
 
 fn mod_revision_equals(key: &str, revision: i64) -> Compare {
