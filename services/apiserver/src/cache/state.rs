@@ -16,6 +16,7 @@ use super::definitions::{self, Definitions};
 use super::pending_writes::{PendingWriteQueue, PendingWrites};
 use super::resource::Resource;
 use super::slice_index::SliceIndex;
+use super::watchers::Delivery;
 use super::{Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable, WatchStart};
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
@@ -61,6 +62,28 @@ pub(crate) struct BuiltinKinds<'a> {
     pub(crate) disabled: Vec<Arc<trireme_kinds::Kind>>,
     /// Further kinds that are stored but never served.
     pub(crate) internal: Vec<Arc<trireme_kinds::Kind>>,
+}
+
+/// What the events of one revision have done so far.
+#[derive(Default)]
+struct Effects {
+    /// The number of events that were sent to watchers.
+    delivered: usize,
+    /// Whether a CustomResourceDefinition was written or deleted.
+    crds_changed: bool,
+}
+
+// === impl Effects ===
+
+impl Effects {
+    /// Counts the watchers that have received an event, and reports those that were too slow for it.
+    fn record(&mut self, delivery: Delivery) {
+        self.delivered += delivery.delivered;
+        if delivery.disconnected > 0 {
+            metrics::counter!("apiserver_terminated_watchers_total").increment(delivery.disconnected as u64);
+            tracing::warn!(watchers = delivery.disconnected, "terminated slow watchers");
+        }
+    }
 }
 
 // === impl Shared ===
@@ -123,33 +146,38 @@ impl State {
         state
     }
 
-    /// Applies feed messages, and publishes the result.
+    /// Applies a batch of messages from the store's feed, and then publishes the result to readers once.
     pub(super) fn apply(&mut self, batch: Vec<Feed>) {
+        // This server announces each of its writes before it sends it, so those in this batch are all in the queue.
         self.pending_writes.drain_queue();
+
         for message in batch {
             match message {
+                // A full list from a slightly earlier revision. The cache is not synced until it has reached `target`.
                 Feed::Reset { items, revision, target } => {
                     self.head = Head { revision, synced: false };
                     self.target = target;
                     self.reset(items, revision);
                     self.sync_crds(revision);
                 }
+                // A duplicate, whose events the watchers have received already.
+                Feed::Revision { revision, .. } if revision <= self.head.revision => {}
                 Feed::Revision { revision, events } => {
-                    // Ignore duplicate messages.
-                    if revision > self.head.revision {
-                        self.apply_revision(revision, events);
-                        self.head.revision = revision;
-                    }
+                    self.apply_revision(revision, events);
+                    self.head.revision = revision;
                 }
+                // Nothing has changed up to this revision, but readers may be waiting for it.
                 Feed::Progress(revision) => self.head.revision = self.head.revision.max(revision),
             }
         }
+
+        // The replay after a list has caught up. The objects are published first, so that no kind is served without them.
         if !self.head.synced && self.head.revision >= self.target {
             self.head.synced = true;
-            // A kind becomes visible only once its objects are.
             self.resources.values_mut().for_each(Resource::publish);
             self.definitions.publish();
         }
+
         self.publish();
     }
 
@@ -234,7 +262,9 @@ impl State {
 
     /// Holds a value that can be decrypted once its KMS plugin responds.
     fn hold_undecrypted(&mut self, kv: &KeyValue) {
-        if let Some(key) = key_of(kv).filter(|_| self.encryption.is_key_missing(&kv.value)) {
+        if let Some(key) = key_of(kv)
+            && self.encryption.is_key_missing(&kv.value)
+        {
             self.undecrypted.insert(key.into(), kv.clone());
         }
     }
@@ -266,58 +296,85 @@ impl State {
         tracing::info!(revision, keys = items.len(), "loaded the watch cache from the store");
     }
 
+    /// Applies the events of one revision to the cached objects, and sends them to the watchers.
     fn apply_revision(&mut self, revision: i64, events: Vec<mvccpb::Event>) {
-        let (mut delivered, mut crds_changed) = (0, false);
+        let mut effects = Effects::default();
         let mut span = None;
+
         for event in events {
             let Some(kv) = &event.kv else { continue };
             let cause = read_cause(kv);
-            if !self.undecrypted.is_empty() {
-                self.undecrypted.remove(key_of(kv).unwrap_or_default());
-            }
+
+            // The revision has one span, which continues the trace of the first event whose write was traced.
             if span.is_none() {
                 span = dispatch_span(cause.as_deref(), revision);
             }
-            let delivery = if event.r#type() == EventType::Delete {
-                let Some(key) = key_of(kv) else { continue };
-                let Some(resource) = self.resource_of(kv) else {
-                    self.definitions.orphans.remove(key);
-                    continue;
-                };
-                crds_changed |= resource == definitions::RESOURCE;
-                let Some(resource) = self.resources.get_mut(&resource) else { continue };
-                resource.delete(key, revision, cause)
-            } else {
-                let announced = self.pending_writes.take(kv, cause);
-                let announced = announced.and_then(|stored| Some((self.resource_of(kv)?, Ok(stored))));
-                let decoded =
-                    announced.or_else(|| self.decode(kv).map(|(resource, decoded)| (resource.to_owned(), decoded)));
-                let Some((resource, decoded)) = decoded else {
-                    self.hold_orphan(kv.clone());
-                    continue;
-                };
-                crds_changed |= resource == definitions::RESOURCE;
-                let Some(resource) = self.resources.get_mut(&resource) else { continue };
-                match decoded {
-                    Ok(stored) => resource.put(stored),
-                    Err(reason) => {
-                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, revision);
-                        self.hold_undecrypted(kv);
-                        continue;
-                    }
-                }
-            };
-            delivered += delivery.delivered;
-            if delivery.disconnected > 0 {
-                metrics::counter!("apiserver_terminated_watchers_total").increment(delivery.disconnected as u64);
-                tracing::warn!(watchers = delivery.disconnected, "terminated slow watchers");
+
+            // This event supersedes an earlier value of its key that still waits to be decrypted.
+            if !self.undecrypted.is_empty() {
+                self.undecrypted.remove(key_of(kv).unwrap_or_default());
+            }
+
+            match event.r#type() {
+                EventType::Put => self.apply_put(kv, revision, cause, &mut effects),
+                EventType::Delete => self.apply_delete(kv, revision, cause, &mut effects),
             }
         }
+
         if let Some(mut span) = span {
-            span.attribute("watch.told", i64::try_from(delivered).unwrap_or(i64::MAX));
+            span.attribute("watch.told", i64::try_from(effects.delivered).unwrap_or(i64::MAX));
         }
-        if crds_changed {
+
+        // A change of a CustomResourceDefinition adds, replaces or removes a served resource.
+        if effects.crds_changed {
             self.sync_crds(revision);
+        }
+    }
+
+    /// Caches a new version of an object, and sends it to the watchers of its resource.
+    fn apply_put(&mut self, kv: &KeyValue, revision: i64, cause: Option<Arc<Cause>>, effects: &mut Effects) {
+        let Some((name, decoded)) = self.reuse_or_decode(kv, cause) else {
+            // The key belongs to no cached resource. If it is a custom resource, it is decoded once its CRD arrives.
+            self.hold_orphan(kv.clone());
+            return;
+        };
+        effects.crds_changed |= name == definitions::RESOURCE;
+
+        let Some(resource) = self.resources.get_mut(name) else { return };
+        match decoded {
+            Ok(stored) => effects.record(resource.put(stored)),
+            // The previous version must no longer be served. If only a KMS plugin's key is missing, the value is retried.
+            Err(reason) => {
+                resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, revision);
+                self.hold_undecrypted(kv);
+            }
+        }
+    }
+
+    /// Removes an object from the cache, and sends its last version to the watchers of its resource.
+    fn apply_delete(&mut self, kv: &KeyValue, revision: i64, cause: Option<Arc<Cause>>, effects: &mut Effects) {
+        let Some(key) = key_of(kv) else { return };
+        let Some(name) = self.resource_of(key) else {
+            // The value may have been waiting for its CRD.
+            self.definitions.orphans.remove(key);
+            return;
+        };
+        effects.crds_changed |= name == definitions::RESOURCE;
+
+        if let Some(resource) = self.resources.get_mut(name) {
+            effects.record(resource.delete(key, revision, cause));
+        }
+    }
+
+    /// Like [`Self::decode`], but reuses the object if this server has written it.
+    fn reuse_or_decode<'a>(
+        &mut self,
+        kv: &'a KeyValue,
+        cause: Option<Arc<Cause>>,
+    ) -> Option<(&'a str, Result<Stored, String>)> {
+        match self.pending_writes.take(kv, cause) {
+            Some(stored) => Some((self.resource_of(key_of(kv)?)?, Ok(stored))),
+            None => self.decode(kv),
         }
     }
 
@@ -373,12 +430,9 @@ impl State {
         }
     }
 
-    fn resource_of(&self, kv: &KeyValue) -> Option<String> {
-        let key = key_of(kv)?;
-        keys::resource_candidates(&self.root, key)
-            .map(|(name, _)| name)
-            .find(|name| self.resources.contains_key(*name))
-            .map(str::to_owned)
+    /// The name of the cached resource that a key belongs to.
+    fn resource_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        keys::resource_candidates(&self.root, key).map(|(name, _)| name).find(|name| self.resources.contains_key(*name))
     }
 
     /// Returns a stored value's resource, and the decoded value or the decoding error.

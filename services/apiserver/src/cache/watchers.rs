@@ -61,19 +61,32 @@ impl Watchers {
         self.len += 1;
     }
 
-    /// Dispatches an event to the watchers that match the object's new or previous version.
+    /// Offers an event to the watchers that the indexes find for the object's new or previous version. Watchers that
+    /// have closed or are too slow are removed on the way.
     pub(super) fn dispatch(&mut self, event: &Arc<Event>) -> Delivery {
         let mut delivery = Delivery::default();
+
+        // The watchers of this very key, and of each prefix that ends with a slash: its namespace and its resource.
         let key = &*event.object.key;
         for end in (0..=key.len()).filter(|end| is_index_key(key, *end)) {
             self.len -= dispatch(&mut self.by_key, &key[..end], event, &mut delivery);
         }
-        for (field, index) in INDEXED_FIELDS.iter().zip(&mut self.by_field).filter(|(_, index)| !index.is_empty()) {
-            let new = field_value(&event.object, field);
-            let old = event.previous.as_ref().map(|previous| field_value(previous, field));
-            for value in old.filter(|old| *old != new).into_iter().chain([new]) {
-                self.len -= dispatch(index, value, event, &mut delivery);
+
+        // The watchers that select one value of a field, as a kubelet selects the Pods of its node.
+        for (field, index) in INDEXED_FIELDS.iter().zip(&mut self.by_field) {
+            if index.is_empty() {
+                continue;
             }
+            let new = field_value(&event.object, field);
+
+            // If the value has changed, the watchers of the old one must see the object leave their selection.
+            if let Some(previous) = &event.previous {
+                let old = field_value(previous, field);
+                if old != new {
+                    self.len -= dispatch(index, old, event, &mut delivery);
+                }
+            }
+            self.len -= dispatch(index, new, event, &mut delivery);
         }
         delivery
     }
