@@ -25,8 +25,9 @@ pub(crate) struct Publisher {
     bus: Bus,
     /// The maximum age of the last quorum confirmation of leadership.
     election_timeout: Duration,
+    /// Runs from one head until the next, which is sent even if nothing has changed.
     next_head: Timer,
-    /// Runs from a revision until the head that reveals its loss.
+    /// Starts with a revision. When it expires, a head follows, which shows subscribers whether they have missed one.
     unconfirmed: Timer,
 }
 
@@ -50,12 +51,16 @@ impl Publisher {
         )
     }
 
-    /// Publishes the latest revision, if this member is the leader and a quorum confirmed that recently.
+    /// Publishes a head: the latest revision, by which subscribers notice that they have missed a message.
     fn publish_head(&mut self, context: &mut Context<Self>) {
+        // A leader that is cut off from its quorum may have been replaced. It stays silent, so that subscribers do not
+        // take its old revision for the latest.
         let status = self.node.cluster_status();
-        if !status.is_leader || status.since_quorum_ack.is_none_or(|since| since > self.election_timeout) {
+        let has_quorum = status.since_quorum_ack.is_some_and(|since| since <= self.election_timeout);
+        if !status.is_leader || !has_quorum {
             return;
         }
+
         let view = self.node.view();
         let head = Head {
             cluster_id: self.node.cluster_id(),
@@ -63,15 +68,22 @@ impl Publisher {
             term: status.term,
             revision: view.state.revision,
         };
+
+        // The actor handles nothing else until the head is sent, so that messages leave in order.
         let bus = self.bus.clone();
         context.wait(async move { bus.publish_head(head).await }.into_actor(self));
     }
 
+    /// Publishes the events of an applied revision on the bus, for the watch caches of the API servers.
     fn publish_revision(&mut self, applied: &AppliedRevision, context: &mut Context<Self>) {
+        // Every member applies the revision, but only the leader publishes it.
         let status = self.node.cluster_status();
         if !status.is_leader {
             return;
         }
+
+        // By the first four fields, a subscriber recognizes the messages of another cluster, of a store from before a
+        // restore and of a replaced leader, and duplicates. By the previous revision it detects a gap.
         let message = BusMessage {
             cluster_id: self.node.cluster_id(),
             incarnation: self.node.view().state.incarnation.to_string(),
@@ -81,8 +93,10 @@ impl Publisher {
             events: applied.changes.iter().map(|change| change.to_event(false)).collect(),
             headers_only: false,
         };
-        let (bus, parent) = (self.bus.clone(), TraceParent::parse(&applied.traceparent));
-        // Waiting keeps revisions in order.
+        let parent = TraceParent::parse(&applied.traceparent);
+
+        // The actor handles nothing else until the message is sent, which keeps the revisions in order.
+        let bus = self.bus.clone();
         context.wait(async move { bus.publish(message, parent).await }.into_actor(self));
     }
 }

@@ -46,19 +46,26 @@ impl Api {
     /// Runs a transaction. `exemption` may let it exceed the quota.
     pub(super) async fn run_txn(&self, request: TxnRequest, exemption: &str) -> Result<TxnResponse> {
         mvcc::check_txn(&request)?;
+
         let mut response = if mvcc::is_read_only(&request) {
+            // A transaction that only reads needs no log entry. It runs on a cheap copy of this member's state, which
+            // is first brought up to date unless the client accepts a stale one.
             let view = self.view(is_serializable(&request)).await?;
             let mut state: State = view.state.clone();
-            state.txn(&request)?.0
+            let (response, _no_changes) = state.txn(&request)?;
+            response
         } else {
             // A delete-only transaction must be accepted over quota, since it is how space is freed.
             let limit = if mvcc::has_put(&request) { quota::limit(self.settings.quota, exemption) } else { usize::MAX };
+
+            // A write goes through Raft, and its comparisons are evaluated when the committed entry is applied.
             let size = request.encoded_len();
             match self.write(Op::Txn(request), size, limit).await?.answer {
                 Some(Answer::Txn(response)) => response,
                 other => return Err(unexpected_reply(other)),
             }
         };
+
         response.header = self.fill_header(response.header);
         Ok(response)
     }

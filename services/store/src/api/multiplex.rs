@@ -27,23 +27,36 @@ impl Multiplex for Api {
 }
 
 impl Api {
+    /// Executes one call from an API server's stream. A failure becomes part of the outcome, and leaves the stream open.
     async fn handle_call(&self, call: Call) -> Outcome {
         let Call { id, timeout_micros, traceparent, quota, request, .. } = call;
-        let response = async {
+
+        let execute = async {
             match request {
                 Some(call::Request::Txn(txn)) => {
                     self.run_traced_txn(txn, &quota, &traceparent).await.map(outcome::Response::Txn)
                 }
                 Some(call::Request::ReadIndex(_)) => Ok(outcome::Response::ReadIndex(self.current_index().await?)),
+                // An API server of a later release may know more types.
                 _ => Err(Status::unimplemented("unknown type of call")),
             }
         };
-        let response = tokio::time::timeout(Duration::from_micros(timeout_micros), response).await;
+
+        // gRPC enforces no deadline for a single message of a stream, so each call has its own timeout.
+        let result = match tokio::time::timeout(Duration::from_micros(timeout_micros), execute).await {
+            Ok(result) => result,
+            Err(_) => Err(Status::deadline_exceeded("context deadline exceeded")),
+        };
+
+        // Outcomes are sent as they become ready, so the ID tells the client which call this one belongs to.
         let mut outcome = Outcome::default();
         outcome.id = id;
-        match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("context deadline exceeded"))) {
+        match result {
             Ok(response) => outcome.response = Some(response),
-            Err(status) => (outcome.code, outcome.message) = (status.code().into(), status.message().to_owned()),
+            Err(status) => {
+                outcome.code = status.code().into();
+                outcome.message = status.message().to_owned();
+            }
         }
         outcome
     }

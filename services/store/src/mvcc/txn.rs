@@ -163,12 +163,16 @@ fn header(revision: i64) -> Option<ResponseHeader> {
 }
 
 impl State {
-    /// Applies a transaction, and returns its response and any changes. An error leaves the state unchanged.
+    /// Applies a transaction atomically, and returns its response and any changes. An error leaves the state unchanged.
     pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<(TxnResponse, Option<Arc<[Change]>>)> {
+        // Evaluate the comparisons to choose the operations, and reject invalid ones before anything is changed.
         let plan = self.plan(request);
         self.check_plan(&plan)?;
-        // Only a range can still fail, and the earlier operations must then be rolled back.
-        let before = plan.has_range().then(|| self.clone());
+
+        // Only a range can still fail, so only a transaction with one needs a copy to roll back to. The copy is cheap,
+        // because it shares the state's structure.
+        let before = if plan.has_range() { Some(self.clone()) } else { None };
+
         let mut txn = WriteTxn::new(self);
         match txn.run(&plan) {
             Ok(response) => Ok((response, txn.finish())),
@@ -211,16 +215,18 @@ impl State {
         Ok(txn.finish())
     }
 
+    /// Evaluates a transaction's comparisons, and those of nested ones, and returns the operations that they select.
     fn plan<'a>(&self, request: &'a TxnRequest) -> Plan<'a> {
-        let succeeded = request.compare.iter().all(|c| self.eval_compare(c));
-        let ops = if succeeded { &request.success } else { &request.failure };
-        let step = |op: &'a RequestOp| match op.request.as_ref()? {
-            Request::RequestRange(r) => Some(Step::Range(r)),
-            Request::RequestPut(p) => Some(Step::Put(p)),
-            Request::RequestDeleteRange(d) => Some(Step::Delete(d)),
-            Request::RequestTxn(t) => Some(Step::Nested(self.plan(t))),
-        };
-        Plan { succeeded, ops: ops.iter().filter_map(step).collect() }
+        let succeeded = request.compare.iter().all(|compare| self.eval_compare(compare));
+        let branch = if succeeded { &request.success } else { &request.failure };
+
+        let steps = branch.iter().filter_map(|op| op.request.as_ref()).map(|op| match op {
+            Request::RequestRange(range) => Step::Range(range),
+            Request::RequestPut(put) => Step::Put(put),
+            Request::RequestDeleteRange(delete) => Step::Delete(delete),
+            Request::RequestTxn(nested) => Step::Nested(self.plan(nested)),
+        });
+        Plan { succeeded, ops: steps.collect() }
     }
 
     fn check_plan(&self, plan: &Plan<'_>) -> Result<()> {
@@ -241,17 +247,21 @@ impl State {
         if needs_key && self.get(&request.key).is_none() { Err(Error::KeyNotFound) } else { Ok(()) }
     }
 
+    /// Whether a comparison holds. It may name a range of keys, and must then hold for each of them.
     fn eval_compare(&self, compare: &Compare) -> bool {
         let bounds = Bounds::new(compare.key.clone(), &compare.range_end);
-        let (mut any, mut all) = (false, true);
+        let mut has_keys = false;
+        let mut holds_for_all = true;
         self.for_each_live(&bounds, &mut |version| {
-            any = true;
-            all &= compare_version(compare, Some(version));
+            has_keys = true;
+            holds_for_all &= compare_version(compare, Some(version));
         });
-        if any {
-            return all;
+        if has_keys {
+            return holds_for_all;
         }
-        // "No value" cannot be expressed, so a value comparison on a missing key always fails.
+
+        // The numbers of a missing key count as zero, which is how a create requires that its key is absent. "No value"
+        // cannot be expressed, so a comparison of the value always fails.
         compare.target() != CompareTarget::Value && compare_version(compare, None)
     }
 }
@@ -316,16 +326,24 @@ impl WriteTxn<'_> {
         Ok(TxnResponse { header: header(self.revision()), succeeded: plan.succeeded, responses })
     }
 
+    /// Applies one put of a transaction, with etcd's options.
     fn run_put(&mut self, request: &PutRequest) -> PutResponse {
         let before = self.state().get(&request.key).cloned();
-        let current = before.as_ref();
-        let value = if request.ignore_value {
-            current.map_or_else(Bytes::new, |v| v.value.to_bytes())
-        } else {
-            request.value.clone()
+
+        // A put may keep the key's value or its lease. `check_put` has made sure that the key exists in that case.
+        let value = match &before {
+            Some(before) if request.ignore_value => before.value.to_bytes(),
+            None if request.ignore_value => Bytes::new(),
+            _ => request.value.clone(),
         };
-        let lease = if request.ignore_lease { current.map_or(0, |v| v.lease) } else { request.lease };
-        let prev_kv = current.filter(|_| request.prev_kv).map(|v| v.to_key_value());
+        let lease = if request.ignore_lease { before.as_ref().map_or(0, |before| before.lease) } else { request.lease };
+
+        // The client may request the version that it replaces.
+        let prev_kv = match &before {
+            Some(before) if request.prev_kv => Some(before.to_key_value()),
+            _ => None,
+        };
+
         self.put(&request.key, before, value, lease, request.cause.as_ref());
         PutResponse { header: header(self.revision()), prev_kv }
     }

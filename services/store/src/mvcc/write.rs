@@ -28,7 +28,7 @@ impl<'a> WriteTxn<'a> {
         self.state.revision + i64::from(!self.changes.is_empty())
     }
 
-    /// Replaces `before`, the latest version of the key.
+    /// Stores a new version of a key, at the revision that this transaction will get. `before` is the key's latest version.
     pub(super) fn put(
         &mut self,
         key: &[u8],
@@ -38,27 +38,34 @@ impl<'a> WriteTxn<'a> {
         cause: Option<&Cause>,
     ) {
         let main = self.state.revision + 1;
-        let (create_revision, version) = before.as_ref().map_or((main, 1), |v| (v.create_revision, v.version + 1));
+
+        // The value is compressed with the help of a similar one: the key's previous value, or else a neighbor's.
         let value = Packed::new(value, || Some(&before.as_ref().or_else(|| self.state.closest(key))?.value));
+
+        // An existing key keeps its creation revision and counts its versions, and all of them share the key's memory.
         let version = Arc::new(Version {
-            key: before.as_ref().map_or_else(|| Key::from(key), |v| v.key.clone()),
+            key: before.as_ref().map_or_else(|| Key::from(key), |before| before.key.clone()),
             main,
             sub_revision: self.changes.len() as i64,
-            create_revision,
-            version,
+            create_revision: before.as_ref().map_or(main, |before| before.create_revision),
+            version: before.as_ref().map_or(1, |before| before.version + 1),
             value,
             lease,
             cause: cause.map(PackedCause::new),
         });
-        let old_lease = before.as_ref().map_or(0, |v| v.lease);
+
+        // A lease lists its keys, so that they are deleted when it expires. Lease 0 means none.
+        let old_lease = before.as_ref().map_or(0, |before| before.lease);
         if old_lease != lease {
             self.state.detach(old_lease, &version.key);
             if let Some(lease) = self.state.leases.get_mut(&lease) {
                 lease.keys.insert(version.key.clone());
             }
         }
+
+        // The new version takes the old one's place among the live keys, and the old one moves to the history.
         self.state.live_size += version.size();
-        self.state.live_size -= before.as_ref().map_or(0, |v| v.size());
+        self.state.live_size -= before.as_ref().map_or(0, |before| before.size());
         self.state.live.insert(version.key.clone(), version.clone());
         self.record(version, before);
     }
@@ -119,7 +126,9 @@ impl<'a> WriteTxn<'a> {
 
 impl State {
     fn detach(&mut self, lease: i64, key: &Key) {
-        if let Some(lease) = self.leases.get_mut(&lease).filter(|_| lease != 0) {
+        if lease != 0
+            && let Some(lease) = self.leases.get_mut(&lease)
+        {
             lease.keys.remove(key);
         }
     }

@@ -61,19 +61,25 @@ impl Batches {
         self.next.is_some()
     }
 
-    /// Takes as many of the queued commands as fit into a batch. Those of cancelled or timed-out requests are dropped,
-    /// so the batch may be empty.
+    /// Takes as many of the queued commands as fit into a batch, each with its responder. The batch may be empty.
     pub(super) fn take(&mut self) -> (Vec<Proposal>, Vec<Responder>) {
-        let (mut proposals, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut proposals = Vec::new();
+        let mut responders = Vec::new();
+        let mut bytes = 0;
+
         while let Some((proposal, responder)) = self.next.take().or_else(|| self.queue.try_recv().ok()) {
             if responder.is_closed() {
-                continue;
+                continue; // Its request was cancelled or has timed out.
             }
+
+            // A command that does not fit starts the next batch. The first one always fits, however large it is.
             bytes += proposal.command.len();
-            if proposals.len() == MAX_BATCH_COMMANDS || (bytes > MAX_BATCH_BYTES && !proposals.is_empty()) {
+            let is_too_large = bytes > MAX_BATCH_BYTES && !proposals.is_empty();
+            if is_too_large || proposals.len() == MAX_BATCH_COMMANDS {
                 self.next = Some((proposal, responder));
                 break;
             }
+
             proposals.push(proposal);
             responders.push(responder);
         }

@@ -110,10 +110,17 @@ impl StateMachine {
         Outcomes { results: batch.0.iter().map(|proposal| self.apply_one(index, proposal)).collect() }
     }
 
+    /// Applies one command of the committed log entry at `index`, and announces the revision that it creates, if any.
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
         let command = execute::decode(&proposal.command).map_err(|e| Error::decode(format!("entry {index}"))(e))?;
-        let mut span = crate::trace::apply_span(if index > self.traced_until { &proposal.traceparent } else { "" });
+
+        // An entry that is replayed from the log at startup had its span before the restart. An empty parent records none.
+        let is_replayed = index <= self.traced_until;
+        let mut span = crate::trace::apply_span(if is_replayed { "" } else { &proposal.traceparent });
+
         let (reply, changes) = execute::execute(&mut self.state, command, index)?;
+
+        // Only a command that has changed a key creates a revision, which the watches and the bus publisher then receive.
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
             let applied = AppliedRevision {
@@ -146,26 +153,34 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((self.applied, self.membership.clone()))
     }
 
+    /// Applies committed log entries in order. openraft calls this on every member, and expects one result for each entry.
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut outcomes = Vec::new();
+        let mut results = Vec::new();
         for entry in entries {
             self.applied = Some(entry.log_id);
-            outcomes.push(match &entry.payload {
-                EntryPayload::Blank => Outcomes::default(),
+            let outcomes = match &entry.payload {
                 EntryPayload::Normal(batch) => self.apply_batch(entry.log_id.index, batch),
+                // A new leader appends an empty entry.
+                EntryPayload::Blank => Outcomes::default(),
+                // A snapshot must include the membership, so the state machine keeps the latest.
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                     Outcomes::default()
                 }
-            });
+            };
+            results.push(outcomes);
         }
+
+        // The versions that a compaction has made obsolete are freed a few at a time, so that no write waits for all.
         self.state.trim(TRIM_BATCH_REVISIONS);
+
+        // Readers get one new view for all these entries.
         self.publish();
-        Ok(outcomes)
+        Ok(results)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

@@ -12,14 +12,20 @@ use super::types::Proposal;
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
+/// The pause before a proposal is submitted again while the leader changes.
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(25);
+
 impl Node {
-    /// Proposes a command, and returns the reply once this member has applied it.
+    /// Proposes a command to Raft, and returns the reply once this member has applied it.
     pub(crate) async fn propose(&self, op: Op) -> Result<pb::Reply> {
+        // The trace context goes into the log with the command, so that every member's `mvcc.apply` joins the trace.
         let mut span = crate::trace::propose_span();
         let traceparent = crate::trace::traceparent_of(&span);
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
+
         let started = Instant::now();
         let result = self.propose_via_leader(Proposal { traceparent, command }).await;
+
         match &result {
             Ok(_) => self.0.proposal_seconds.record(started.elapsed().as_secs_f64()),
             Err(error) => {
@@ -30,26 +36,38 @@ impl Node {
         result
     }
 
+    /// Hands a proposal to the leader, which may be this member, and tries again while the leadership changes.
     async fn propose_via_leader(&self, proposal: Proposal) -> Result<pb::Reply> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
+            // A follower forwards its proposals. A leader has no queue while it hands its leadership over.
             let is_leader = self.wait_for_leader(deadline).await? == self.id();
             let queue = if is_leader { self.leader_queue() } else { Ok(&self.0.forwarded) };
+
             if let Ok(queue) = queue {
-                let result = tokio::time::timeout_at(deadline, queue.submit(proposal.clone())).await;
-                match result.map_err(|_| Error::TimedOut)? {
-                    Ok(committed) if is_leader => return committed.outcome,
-                    // The client's next read from this member must see its write.
-                    Ok(committed) => return self.wait_applied(committed.index, deadline).await.and(committed.outcome),
+                let Ok(submitted) = tokio::time::timeout_at(deadline, queue.submit(proposal.clone())).await else {
+                    return Err(Error::TimedOut);
+                };
+                match submitted {
+                    Ok(committed) => {
+                        // The leader has applied it. A follower must too, so that the client's next read sees its write.
+                        if !is_leader {
+                            self.wait_applied(committed.index, deadline).await?;
+                        }
+                        return committed.outcome;
+                    }
+                    // The proposal was refused before it reached any log.
                     Err(Error::NotLeader) => {}
+                    // Among the other errors are those after which the proposal may still commit, so none is retried.
                     Err(error) => return Err(error),
                 }
             }
+
             // The leader is changing. Nothing was written, so retry.
             if Instant::now() >= deadline {
                 return Err(Error::TimedOut);
             }
-            tokio::time::sleep(Duration::from_millis(25)).await;
+            tokio::time::sleep(LEADER_RETRY_DELAY).await;
         }
     }
 
