@@ -217,23 +217,35 @@ impl InformerActor {
         self.replica.shard_revisions().revision()
     }
 
-    /// Replies to the waiters that can be released, and starts the requests that the current state calls for.
+    /// Runs after every message: replies to the callers that can stop waiting, and starts the requests that are due.
     fn advance(&mut self) {
         let revision = self.revision();
+
+        // A worker without shards makes no requests, and has nothing that a caller could wait for.
         if self.replica.shard_revisions().is_empty() {
-            (self.phase, self.acquired) = (Phase::Idle, None);
+            self.phase = Phase::Idle;
+            self.acquired = None;
             self.stall.set_waiting(false);
-            return self.waiters.notify_all(revision);
+            self.waiters.notify_all(revision);
+            return;
         }
+
         self.waiters.notify_up_to(revision);
+
         match &self.phase {
+            // There are shards, but nothing is listed or watched yet.
             Phase::Idle => self.list(),
+            // New shards are listed beside an open watch, which can also report its progress for the remaining waiters.
             Phase::Watching(Watch { opened: Some(_), .. }) => {
                 self.list_acquired_shards();
                 self.serve_waiters();
             }
-            Phase::Watching(_) | Phase::Listing(_) | Phase::BackingOff(..) => {}
+            // A response or a timer is pending, and will cause the next message.
+            Phase::Watching(Watch { opened: None, .. }) | Phase::Listing(_) | Phase::BackingOff(..) => {}
         }
+
+        // The cache can count as stalled only while it waits for the server, and not because it is merely quiet. An
+        // informer that expects to lose its access may fail for good.
         let is_failing = self.is_failing && !self.reflector.tolerate_forbidden;
         let is_opening = matches!(self.phase, Phase::Watching(Watch { opened: None, .. }));
         self.stall.set_waiting(is_failing || is_opening || self.waiters.is_requesting() || self.acquired.is_some());
@@ -247,10 +259,14 @@ impl InformerActor {
         }
     }
 
+    /// Schedules the retry of a failed list or watch.
     fn on_error(&mut self, verb: Verb, error: &Error) {
         let has_synced = self.revision() != UNSYNCED;
         self.reflector.log_failure(error, has_synced);
-        self.back_off(if error.is_gone() || !has_synced { Verb::List } else { verb });
+
+        // A watch can resume only from a revision that the server still has.
+        let must_list = error.is_gone() || !has_synced;
+        self.back_off(if must_list { Verb::List } else { verb });
     }
 
     fn back_off(&mut self, next: Verb) {
@@ -290,49 +306,78 @@ impl InformerActor {
 
     // --- watches
 
-    /// Replaces the current watch, if there is one.
+    /// Opens a watch of the listed shards from their revision. It replaces the current watch, if there is one.
     fn watch(&mut self) {
+        // If every listed shard was lost, the informer stays idle, and `advance` lists the new ones.
         self.phase = Phase::Idle;
         if self.replica.shard_revisions().shards().next().is_none() {
             return;
         }
+
+        // A progress request on the previous watch will get no response, so it must be sent again.
         self.waiters.request_lost();
-        let (sender, updates) = mpsc::channel(DECODE_BUFFER);
+
+        // The watch decodes its events on the service's runtime, and not on this actor's thread. Its result follows
+        // its last events as one more update.
+        let (sender, receiver) = mpsc::channel(DECODE_BUFFER);
         let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.shard_revisions(), sender));
-        let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
-        let [progress_timer, probe_timer, reopen_timer] = Default::default();
-        self.phase =
-            Phase::Watching(Watch { updates, opened: None, progress: None, progress_timer, probe_timer, reopen_timer });
+        let updates = ReceiverStream::new(receiver).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
+
+        self.phase = Phase::Watching(Watch {
+            updates,
+            opened: None,
+            progress: None,
+            progress_timer: Timer::default(),
+            probe_timer: Timer::default(),
+            reopen_timer: Timer::default(),
+        });
     }
 
+    /// Handles the opening of the current watch, a batch of its events, or its end.
     fn on_watch_update(&mut self, update: WatchUpdate) {
         let Phase::Watching(watch) = &mut self.phase else { return };
-        let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < MIN_WATCH_DURATION);
+
         match update {
             WatchUpdate::Opened(progress) => {
-                (watch.opened, watch.progress) = (Some(Instant::now()), progress);
-                // Over REST the server has accepted it. Over gRPC only a response shows that it works.
-                self.is_failing &= watch.progress.is_some();
+                watch.opened = Some(Instant::now());
+                watch.progress = progress;
+
+                // Over REST, which has no progress requests, the server has accepted the watch by now. Over gRPC only
+                // a response shows that it works, so after a failure the watch is probed at once.
+                if watch.progress.is_none() {
+                    self.is_failing = false;
+                }
                 watch.probe_after(if self.is_failing { Duration::ZERO } else { self.probe_delay });
             }
             WatchUpdate::Events(events) => {
+                // The watch is alive, so the next probe is postponed.
                 watch.probe_after(self.probe_delay);
                 self.apply(events);
             }
-            WatchUpdate::Closed(Ok(())) if ended_early => self.back_off(Verb::Watch),
-            WatchUpdate::Closed(Ok(())) => self.watch(),
+            // The server ends every watch after its timeout, and the next one resumes there. One that ends at once
+            // counts as failed, so that it is not reopened in a tight loop.
+            WatchUpdate::Closed(Ok(())) => {
+                let has_lasted = watch.opened.is_some_and(|opened| opened.elapsed() >= MIN_WATCH_DURATION);
+                if has_lasted { self.watch() } else { self.back_off(Verb::Watch) }
+            }
             WatchUpdate::Closed(Err(error)) => self.on_error(Verb::Watch, &error),
         }
     }
 
+    /// Applies a batch of watch events to the cache.
     fn apply(&mut self, events: Vec<WatchEvent>) {
-        let progress = events.iter().filter_map(|event| match event {
-            WatchEvent::Progress(revision) => Some(*revision),
-            _ => None,
-        });
-        let progress: Vec<i64> = progress.collect();
+        let mut progress = Vec::new();
+        for event in &events {
+            if let WatchEvent::Progress(revision) = event {
+                progress.push(*revision);
+            }
+        }
+
+        // Callers that have requested progress are released only once the events are in the store.
         self.replica.apply(events);
-        progress.into_iter().for_each(|revision| self.waiters.request_finished(revision));
+        for revision in progress {
+            self.waiters.request_finished(revision);
+        }
         self.on_received();
     }
 

@@ -60,18 +60,26 @@ impl Publisher {
         subscribers.push(subscriber);
     }
 
-    /// Replaces the snapshot, and then sends the subscribers its differences from the previous one.
+    /// Replaces the snapshot that readers see, and then sends the subscribers its differences from the previous one.
     pub(super) fn publish(&self, snapshot: &Snapshot, updates: Vec<Update>) {
         if updates.is_empty() {
             return;
         }
+
+        // The snapshot comes first, so that a subscriber that reacts to an event finds its change in the store. The
+        // lock keeps a new subscriber from getting a change both in its snapshot and as an event.
         let mut subscribers = self.subscribers.lock();
         self.store.publish(snapshot.clone());
+
         for Update { change, cause, revision, origin } in updates {
+            // An object that appears because its shard was acquired is not new, like those of the first list.
             let initial = origin == Origin::Shard && matches!(change, Change::Added(_));
             let event = Event { change, cause: cause.after_hop(Hop::Informer), revision, initial };
+
+            // Both calls return false for a subscriber that is gone, which removes it.
             subscribers.retain(|subscriber| {
                 if origin == Origin::Shard && subscriber.changes_only() {
+                    // It wants only writes, and this object has merely moved between workers.
                     subscriber.is_subscribed()
                 } else {
                     subscriber.send(event.clone())

@@ -11,7 +11,7 @@ use super::erased::{AnyChange, AnyEntry, Cached};
 use super::event::Change;
 use super::publisher::{Origin, Publisher, Update};
 use super::reflector::{Decoded, Decoder, Listing, WatchEvent};
-use super::shard_revisions::ShardRevisions;
+use super::shard_revisions::{ShardEpoch, ShardRevisions};
 use super::snapshot::{Entry, Snapshot};
 use crate::key::ObjectKey;
 use crate::leases::Holdings;
@@ -112,71 +112,101 @@ impl Replica {
 
     // --- lists
 
-    /// Replaces the contents of the listed shards that are still held, and publishes the differences.
+    /// Replaces the cached objects of the listed shards with the list's, and publishes the differences.
     pub(super) fn apply_list(&mut self, Listing { mut shards, revision, objects }: Listing) {
+        // A shard may have been lost while the list was in progress.
         shards.retain(|shard| self.shard_revisions.is_held(shard));
-        let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
+
+        let listed = self.listed_entries(objects, &shards);
+        let mut updates = self.remove_unlisted(&listed, &shards, revision);
+        for (key, entry) in listed {
+            self.insert_listed(key, entry, &mut updates);
+        }
+
+        self.shard_revisions.mark_listed(&shards, revision);
+        self.publisher.publish(&self.snapshot, updates);
+
+        // The parts of a split shard may have moved between workers during the list, and only others' are compressed.
+        self.convert_forms();
+
+        // These come last, so that a caller that waits for a shard or a revision finds the objects in the store.
+        self.publish_coverage();
+        self.publish_revision();
+    }
+
+    /// The objects of a list that belong to these shards, by key.
+    fn listed_entries(&self, objects: Vec<Decoded>, shards: &[ShardEpoch]) -> BTreeMap<ObjectKey, AnyEntry> {
         let entries = objects.into_iter().filter_map(|object| match object {
             Decoded::Object(entry) => Some(entry),
             // The object exists, so its last decodable version stays.
             Decoded::Invalid { metadata, .. } => self.snapshot.get(&metadata?.object_key()).cloned(),
         });
+
         // A server without shard selectors returns everything.
-        let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
-        let listed = entries.map(|entry| (entry.object.object_key(), entry)).collect();
-        let changes = self.replace(listed, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
-            let was_watched = self.shard_revisions.contains(self.shard_of(&**change.object()));
-            Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
-        });
-        let updates = changes.collect();
-        self.shard_revisions.mark_listed(&shards, revision);
-        self.publisher.publish(&self.snapshot, updates);
-        // Parts may have moved during the list.
-        self.convert_forms();
-        self.publish_coverage();
-        self.publish_revision();
+        let entries = entries.filter(|entry| includes(shards, self.shard_of(&*entry.object)));
+        entries.map(|entry| (entry.object.object_key(), entry)).collect()
     }
 
-    /// Replaces the objects of the listed shards in the snapshot.
-    fn replace(
+    /// Removes the cached objects of these shards that a list at `revision` no longer has, and returns their deletions.
+    fn remove_unlisted(
         &mut self,
-        listed: BTreeMap<ObjectKey, AnyEntry>,
+        listed: &BTreeMap<ObjectKey, AnyEntry>,
+        shards: &[ShardEpoch],
         revision: i64,
-        is_listed: &dyn Fn(u32) -> bool,
-    ) -> Vec<(AnyChange, Cause, i64)> {
-        let mut events = Vec::new();
-        // New shards have no objects to replace.
-        let has_cached = self.shard_revisions.shards().any(|(shard, _)| is_listed(shard));
-        let cached = self.snapshot.iter().filter(|_| has_cached);
-        let deleted: Vec<ObjectKey> = cached
-            .filter(|(key, entry)| !listed.contains_key(key) && is_listed(self.shard_of(&*entry.object)))
+    ) -> Vec<Update> {
+        // Newly acquired shards have no cached objects, so there is no need to go through the cache.
+        let is_relist = self.shard_revisions.shards().any(|(shard, _)| includes(shards, shard));
+        if !is_relist {
+            return Vec::new();
+        }
+
+        let unlisted: Vec<ObjectKey> = self
+            .snapshot
+            .iter()
+            .filter(|(key, entry)| !listed.contains_key(key) && includes(shards, self.shard_of(&*entry.object)))
             .map(|(key, _)| key.clone())
             .collect();
-        for key in deleted {
+
+        // The informer has missed the events of these deletions, so their causes are unknown.
+        let mut updates = Vec::new();
+        for key in unlisted {
             if let Some(old) = self.snapshot.remove(&key, &self.publisher.store.indexes) {
-                events.push((Change::Deleted(old.object), Cause::default(), revision));
+                updates.push(self.listed_update(Change::Deleted(old.object), Cause::default(), revision));
             }
         }
-        for (key, entry) in listed {
-            let (object, cause, new_revision) = (entry.object.clone(), entry.cause, entry.revision);
-            let existing = self.snapshot.get(&key);
-            if existing
-                .is_some_and(|old| old.revision == new_revision && old.object.object_uid() == object.object_uid())
-            {
-                continue;
+        updates
+    }
+
+    /// Caches an object from a list, and adds to `updates` how it differs from the cached one.
+    fn insert_listed(&mut self, key: ObjectKey, entry: AnyEntry, updates: &mut Vec<Update>) {
+        let Entry { object, cause, revision } = entry.clone();
+
+        // A relist finds most objects unchanged, and subscribers get no event for those.
+        if let Some(cached) = self.snapshot.get(&key)
+            && cached.revision == revision
+            && cached.object.object_uid() == object.object_uid()
+        {
+            return;
+        }
+
+        match self.snapshot.insert(key, entry, &self.publisher.store.indexes) {
+            None => updates.push(self.listed_update(Change::Added(object), cause, revision)),
+            Some(old) if old.object.object_uid() == object.object_uid() => {
+                updates.push(self.listed_update(Change::Updated { old: old.object, new: object }, cause, revision));
             }
-            match self.snapshot.insert(key, entry, &self.publisher.store.indexes) {
-                None => events.push((Change::Added(object), cause, new_revision)),
-                Some(old) if old.object.object_uid() == object.object_uid() => {
-                    events.push((Change::Updated { old: old.object, new: object }, cause, new_revision));
-                }
-                Some(old) => {
-                    events.push((Change::Deleted(old.object), Cause::default(), new_revision));
-                    events.push((Change::Added(object), cause, new_revision));
-                }
+            // The object was deleted, and another was created with the same name. Subscribers must see both steps.
+            Some(old) => {
+                updates.push(self.listed_update(Change::Deleted(old.object), Cause::default(), revision));
+                updates.push(self.listed_update(Change::Added(object), cause, revision));
             }
         }
-        events
+    }
+
+    /// A difference that a list has shown. In a shard that was watched before, it is a write that the watch has missed.
+    fn listed_update(&self, change: AnyChange, cause: Cause, revision: i64) -> Update {
+        let was_watched = self.shard_revisions.contains(self.shard_of(&**change.object()));
+        let origin = if was_watched { Origin::Write } else { Origin::Shard };
+        Update { change, cause, revision, origin }
     }
 
     // --- watches
@@ -185,40 +215,61 @@ impl Replica {
     pub(super) fn apply(&mut self, events: Vec<WatchEvent>) {
         let mut updates = Vec::new();
         for event in events {
-            let (change, cause, revision) = match event {
-                WatchEvent::Written(Decoded::Object(entry)) => (self.write(&entry), entry.cause, entry.revision),
-                WatchEvent::Deleted(Decoded::Object(Entry { object, cause, revision })) => {
-                    (self.delete(&*object, revision).map(|_| Change::Deleted(object)), cause, revision)
-                }
-                // An undecodable object's last decodable version stays until it is deleted.
-                WatchEvent::Written(Decoded::Invalid { cause, revision, .. }) => (None, cause, revision),
-                WatchEvent::Deleted(Decoded::Invalid { metadata, cause, revision }) => {
-                    let old = metadata.and_then(|metadata| self.delete(&*metadata, revision));
-                    (old.map(Change::Deleted), cause, revision)
-                }
-                WatchEvent::Bookmark(revision) | WatchEvent::Progress(revision) => (None, Cause::default(), revision),
-            };
-            updates.extend(change.map(|change| Update { change, cause, revision, origin: Origin::Write }));
+            let revision = event.revision();
+            updates.extend(self.apply_event(event));
             self.shard_revisions.advance(revision);
         }
+
         self.publisher.publish(&self.snapshot, updates);
         self.publish_revision();
     }
 
+    /// Applies one watch event to the cached objects. Returns the update for the subscribers, unless nothing has
+    /// changed, as with a duplicate event.
+    fn apply_event(&mut self, event: WatchEvent) -> Option<Update> {
+        let revision = event.revision();
+        let (change, cause) = match event {
+            WatchEvent::Written(Decoded::Object(entry)) => (self.write(&entry)?, entry.cause),
+            // Subscribers get the object's last state from the event, which may be newer than the cached one.
+            WatchEvent::Deleted(Decoded::Object(Entry { object, cause, .. })) => {
+                self.delete(&*object, revision)?;
+                (Change::Deleted(object), cause)
+            }
+
+            // If a version cannot be decoded, the last decodable one stays in the cache. A deletion needs only the
+            // metadata, and subscribers then get that cached version.
+            WatchEvent::Written(Decoded::Invalid { .. }) => return None,
+            WatchEvent::Deleted(Decoded::Invalid { metadata, cause, .. }) => {
+                let cached = self.delete(&*metadata?, revision)?;
+                (Change::Deleted(cached), cause)
+            }
+
+            // These only advance the revision.
+            WatchEvent::Bookmark(_) | WatchEvent::Progress(_) => return None,
+        };
+        Some(Update { change, cause, revision, origin: Origin::Write })
+    }
+
+    /// Caches a new version of an object, and returns the change, unless the event is not new.
     fn write(&mut self, entry: &AnyEntry) -> Option<AnyChange> {
         if !self.is_new(&*entry.object, entry.revision) {
             return None;
         }
+
         let new = entry.object.clone();
         let old = self.snapshot.insert(new.object_key(), entry.clone(), &self.publisher.store.indexes);
-        // The event has the decoded object, which all subscribers share.
-        if let Some(compressed) = self.compression.as_ref().and_then(|it| it.compressor.compress(&*new)) {
+
+        // The cache may hold the object compressed. The event has the decoded object, which all subscribers share.
+        if let Some(compression) = &self.compression
+            && let Some(compressed) = compression.compressor.compress(&*new)
+        {
             self.snapshot.set_form(&new.object_key(), compressed);
         }
-        Some(match old {
-            None => Change::Added(new),
-            Some(old) => Change::Updated { old: old.object, new },
-        })
+
+        match old {
+            None => Some(Change::Added(new)),
+            Some(old) => Some(Change::Updated { old: old.object, new }),
+        }
     }
 
     /// Removes an object, and returns its cached version.
@@ -236,4 +287,9 @@ impl Replica {
         }
         is_new
     }
+}
+
+/// Whether the shard with this number is among `shards`.
+fn includes(shards: &[ShardEpoch], shard: u32) -> bool {
+    shards.iter().any(|(number, _)| *number == shard)
 }

@@ -87,14 +87,19 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
     /// The next key, or `None` when the queue is closed. The caller must call [`WorkQueue::done`].
     pub async fn next(&self) -> Option<Work<K>> {
         loop {
+            // Created before the checks, so that a `close` right after them still ends the wait below.
             let changed = self.shared.changed.notified();
             if self.shared.closed.load(Ordering::SeqCst) {
                 return None;
             }
-            let due = {
+
+            // The lock is released at the end of this block, before the wait.
+            let next_due = {
                 let mut queue = self.shared.queue.lock();
                 queue.add_due(Instant::now());
+
                 if let Some((work, _)) = queue.pop() {
+                    // One notification can stand for several keys, so pass it on to another worker.
                     if queue.ready_count() > 0 {
                         self.shared.changed.notify_one();
                     }
@@ -102,7 +107,9 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
                 }
                 queue.next_due()
             };
-            match due {
+
+            // No key is ready. Wait for a change of the queue, or until the first delayed key is due.
+            match next_due {
                 Some(due) => drop(tokio::time::timeout_at(due, changed).await),
                 None => changed.await,
             }

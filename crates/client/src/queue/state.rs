@@ -23,19 +23,35 @@ pub struct Work<K> {
     pub wakes: Triggers,
 }
 
-/// When a delayed key is due, and a sequence number that makes this unique.
-type Slot = (Instant, u64);
+/// The position of a delayed key among the others, which are ordered by these fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Slot {
+    due: Instant,
+    /// Distinguishes keys that are due at the same time.
+    sequence: u64,
+}
+
+/// What the queue keeps about a key until that is handed out.
+#[derive(Debug)]
+struct Queued {
+    triggers: Triggers,
+    added_at: Instant,
+}
 
 #[derive(Debug)]
 pub(crate) struct Queue<K> {
     /// The queued keys that are not in progress, oldest first.
     ready: VecDeque<K>,
-    /// All queued keys, with their causes and the time at which they were added.
-    dirty: HashMap<K, (Triggers, Instant)>,
+    /// All queued keys: the ready ones, and those that were added again while in progress.
+    dirty: HashMap<K, Queued>,
+    /// The keys in progress: handed out, and not done yet.
     processing: HashSet<K>,
+    /// The keys to queue later, earliest first.
     delayed: BTreeMap<Slot, Work<K>>,
+    /// Where each of those keys is in `delayed`.
     slots: HashMap<K, Slot>,
     sequence: u64,
+    /// The number of consecutive failures of each key, which determines its backoff.
     failures: HashMap<K, u32>,
 }
 
@@ -54,18 +70,20 @@ impl<K> Default for Queue<K> {
 }
 
 impl<K: Clone + Eq + Hash> Queue<K> {
-    /// Queues a key. Returns false if it was queued already, in which case the causes are merged.
+    /// Queues a key. Returns false if it was queued already.
     pub(crate) fn add(&mut self, Work { key, wakes: triggers }: Work<K>, now: Instant) -> bool {
         match self.dirty.entry(key) {
-            Entry::Occupied(mut dirty) => {
-                dirty.get_mut().0.merge(triggers);
+            // One reconciliation handles all changes so far, so the key keeps its place and only gains their causes.
+            Entry::Occupied(mut queued) => {
+                queued.get_mut().triggers.merge(triggers);
                 false
             }
             Entry::Vacant(vacant) => {
+                // No key is reconciled twice at once. One that is in progress becomes ready in `done` instead.
                 if !self.processing.contains(vacant.key()) {
                     self.ready.push_back(vacant.key().clone());
                 }
-                vacant.insert((triggers, now));
+                vacant.insert(Queued { triggers, added_at: now });
                 true
             }
         }
@@ -76,17 +94,20 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         self.ready.rotate_left(count.min(self.ready.len()));
     }
 
-    /// Queues a key at a later time. Of two times for one key, the earlier applies.
+    /// Schedules a key to be queued at a later time.
     pub(crate) fn add_at(&mut self, mut work: Work<K>, mut due: Instant) {
+        // A key has only one timer. If it has one already, the earlier time applies, and the causes of both are kept.
         if let Some(slot) = self.slots.remove(&work.key)
-            && let Some(earlier) = self.delayed.remove(&slot)
+            && let Some(scheduled) = self.delayed.remove(&slot)
         {
-            due = due.min(slot.0);
-            work.wakes.merge(earlier.wakes);
+            due = due.min(slot.due);
+            work.wakes.merge(scheduled.wakes);
         }
+
         self.sequence += 1;
-        self.slots.insert(work.key.clone(), (due, self.sequence));
-        self.delayed.insert((due, self.sequence), work);
+        let slot = Slot { due, sequence: self.sequence };
+        self.slots.insert(work.key.clone(), slot);
+        self.delayed.insert(slot, work);
     }
 
     /// Records a failure, and queues the key after its backoff.
@@ -108,36 +129,44 @@ impl<K: Clone + Eq + Hash> Queue<K> {
 
     /// When the next delayed key is due.
     pub(crate) fn next_due(&self) -> Option<Instant> {
-        self.delayed.first_key_value().map(|((due, _), _)| *due)
+        self.delayed.first_key_value().map(|(slot, _)| slot.due)
     }
 
     /// The delayed keys that are not waiting for a retry, earliest first.
     pub(crate) fn timers(&self) -> impl Iterator<Item = (&K, Instant)> {
-        let all = self.delayed.iter().map(|((due, _), work)| (&work.key, *due));
+        let all = self.delayed.iter().map(|(slot, work)| (&work.key, slot.due));
         all.filter(|(key, _)| !self.failures.contains_key(key))
     }
 
     /// Queues the delayed keys that are due, and returns how many of them were not queued already.
     pub(crate) fn add_due(&mut self, now: Instant) -> u64 {
         let mut added = 0;
-        while let Some(entry) = self.delayed.first_entry().filter(|entry| entry.key().0 <= now) {
-            let work = entry.remove();
+        while let Some(earliest) = self.delayed.first_entry()
+            && earliest.key().due <= now
+        {
+            let work = earliest.remove();
             self.slots.remove(&work.key);
-            added += u64::from(self.add(work, now));
+            if self.add(work, now) {
+                added += 1;
+            }
         }
         added
     }
 
     /// Takes the oldest ready key, which is then in progress until [`Self::done`]. Also returns when it was added.
     pub(crate) fn pop(&mut self) -> Option<(Work<K>, Instant)> {
-        let (key, (triggers, added)) = self.dirty.remove_entry(&self.ready.pop_front()?)?;
+        let oldest = self.ready.pop_front()?;
+        let (key, Queued { triggers, added_at }) = self.dirty.remove_entry(&oldest)?;
+
         self.processing.insert(key.clone());
-        Some((Work { key, wakes: triggers }, added))
+        Some((Work { key, wakes: triggers }, added_at))
     }
 
     /// Finishes a key. If it was added meanwhile, it becomes ready.
     pub(crate) fn done(&mut self, key: &K) {
-        if let Some(key) = self.processing.take(key).filter(|key| self.dirty.contains_key(key)) {
+        if let Some(key) = self.processing.take(key)
+            && self.dirty.contains_key(&key)
+        {
             self.ready.push_back(key);
         }
     }
