@@ -1,5 +1,6 @@
 //! Plans one reconciliation of a Deployment. No I/O.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,22 +60,39 @@ pub(super) struct WorkingSet {
     delete: bool,
 }
 
-/// Plans a reconciliation.
+/// The order in which a plan's writes are made.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Order {
+    Create,
+    ScaleUp,
+    OtherUpdate,
+    Delete,
+}
+
+/// Plans one reconciliation: the writes to the Deployment's ReplicaSets, and its new status.
+///
+/// The *new* set is the one with the Deployment's current template. All others are *old*.
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     let mut planner = Planner::new(observed);
+
+    // A Deployment that is being deleted gets no new set, and none is scaled. Its status is still kept current.
     if planner.deployment.is_deleting() {
-        planner.find_new_set(false);
+        planner.find_new_set();
         let status = planner.base_status();
         return planner.finish(status);
     }
+
     conditions::record_pause(&mut planner.deployment, observed.now);
-    let paused = planner.deployment.spec.paused.unwrap_or(false);
-    planner.find_new_set(false);
-    let status = if paused || planner.was_scaled() {
+    planner.find_new_set();
+
+    let status = if is_paused(&planner.deployment) {
+        // A pause stops the rollout of a new template, but neither scaling nor the cleanup of old sets.
         planner.scale();
-        if paused {
-            planner.prune_history();
-        }
+        planner.prune_history();
+        planner.base_status()
+    } else if planner.was_scaled() {
+        // A new number of replicas is applied first. A rollout continues in the next reconciliation.
+        planner.scale();
         planner.base_status()
     } else if is_rolling(&planner.deployment) {
         rollout::rolling(&mut planner)
@@ -99,43 +117,61 @@ impl<'a> Planner<'a> {
         self.observed.now
     }
 
-    /// Finds the current template's set and updates its annotations. If it is missing and `create` is set, builds it.
-    pub(super) fn find_new_set(&mut self, create: bool) {
-        let new = self.sets.iter().position(|s| sets::has_same_template(&s.desired, &self.deployment));
-        let old_sets = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != new).map(|(_, s)| &s.desired);
-        let revision = old_sets.filter_map(sets::revision).max().unwrap_or(0) + 1;
-        let (now, min_ready) = (self.now(), self.deployment.spec.min_ready_seconds);
-        match new {
-            Some(at) => {
-                let set = &mut self.sets[at].desired;
-                sets::sync_annotations(set, &self.deployment, revision);
-                if set.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
-                    set.spec.min_ready_seconds = min_ready;
-                }
-                let name = set.metadata.name.clone().unwrap_or_default();
-                let revision = set.metadata.annotations.as_ref().and_then(|a| a.get(sets::REVISION).cloned());
-                self.set_revision(revision);
-                conditions::record_found(&mut self.deployment, &name, now);
-                self.new = Some(at);
-            }
-            None if create => {
-                let mut set = sets::build(&self.deployment, revision);
-                let replicas = new_set_replicas(&self.deployment, 0, self.max_existing_pods());
-                set.spec.replicas = Some(replicas);
-                sets::record_size(
-                    &mut set,
-                    desired_replicas(&self.deployment),
-                    desired_replicas(&self.deployment) + max_surge(&self.deployment),
-                );
-                let name = set.metadata.name.clone().unwrap_or_default();
-                let event = (replicas > 0).then(|| format!("Scaled up replica set {name} from 0 to {replicas}"));
-                self.set_revision(Some(revision.to_string()));
-                conditions::record_created(&mut self.deployment, &name, now);
-                self.sets.push(WorkingSet { original: None, desired: set, event, delete: false });
-                self.new = Some(self.sets.len() - 1);
-            }
-            None => self.new = None,
+    /// Looks for the set with the Deployment's current template, and brings the two in line with each other.
+    fn find_new_set(&mut self) {
+        self.new = self.sets.iter().position(|set| sets::has_same_template(&set.desired, &self.deployment));
+        let Some(at) = self.new else { return };
+
+        // The new set must have the highest revision. After a rollback it is a former old set, which gets a new number.
+        let next_revision = self.next_revision();
+        let set = &mut self.sets[at].desired;
+        sets::sync_annotations(set, &self.deployment, next_revision);
+
+        // This field is not part of the template, so a change of it starts no rollout and is copied instead.
+        let min_ready = self.deployment.spec.min_ready_seconds;
+        if set.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
+            set.spec.min_ready_seconds = min_ready;
         }
+
+        // The Deployment shows that set's revision, and gets a Progressing condition if it has none.
+        let name = set.metadata.name.clone().unwrap_or_default();
+        let revision = set.metadata.annotations.as_ref().and_then(|all| all.get(sets::REVISION).cloned());
+        self.set_revision(revision);
+        conditions::record_found(&mut self.deployment, &name, self.observed.now);
+    }
+
+    /// Finds the set with the Deployment's current template, or plans to create it if there is none.
+    pub(super) fn ensure_new_set(&mut self) {
+        self.find_new_set();
+        if self.new.is_some() {
+            return;
+        }
+
+        // The set starts with as many replicas as the strategy allows beside the Pods of the old sets.
+        let revision = self.next_revision();
+        let mut set = sets::build(&self.deployment, revision);
+        let replicas = new_set_replicas(&self.deployment, 0, self.max_existing_pods());
+        set.spec.replicas = Some(replicas);
+
+        // By these annotations, a later reconciliation can tell that the Deployment has been scaled.
+        let desired = desired_replicas(&self.deployment);
+        sets::record_size(&mut set, desired, desired + max_surge(&self.deployment));
+
+        // The Deployment shows the set's revision, and names the set in its Progressing condition.
+        let name = set.metadata.name.clone().unwrap_or_default();
+        self.set_revision(Some(revision.to_string()));
+        conditions::record_created(&mut self.deployment, &name, self.observed.now);
+
+        // An empty set has not been scaled, so it gets no Event.
+        let event = (replicas > 0).then(|| format!("Scaled up replica set {name} from 0 to {replicas}"));
+        self.new = Some(self.sets.len());
+        self.sets.push(WorkingSet { original: None, desired: set, event, delete: false });
+    }
+
+    /// The revision after the highest of the old sets.
+    fn next_revision(&self) -> i64 {
+        let old_sets = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != self.new);
+        old_sets.filter_map(|(_, set)| sets::revision(&set.desired)).max().unwrap_or(0) + 1
     }
 
     fn set_revision(&mut self, revision: Option<String>) {
@@ -167,27 +203,38 @@ impl<'a> Planner<'a> {
         self.sets.iter().map(|s| &s.desired).collect()
     }
 
-    /// Sets a set's replicas. Returns whether they changed.
-    pub(super) fn resize(&mut self, at: usize, replicas: i32, always_annotate: bool) -> bool {
-        let current = size(&self.sets[at].desired);
-        if current == replicas && !always_annotate {
+    /// Plans a new number of replicas for the set at this index. Returns whether that is a change.
+    pub(super) fn resize(&mut self, at: usize, replicas: i32) -> bool {
+        if size(&self.sets[at].desired) == replicas {
             return false;
         }
-        let (desired, max_replicas) =
-            (desired_replicas(&self.deployment), desired_replicas(&self.deployment) + max_surge(&self.deployment));
+
+        self.annotate_size(at);
         let working = &mut self.sets[at];
-        sets::record_size(&mut working.desired, desired, max_replicas);
-        if current == replicas {
-            return false;
-        }
         working.desired.spec.replicas = Some(replicas);
-        // Two steps in one reconciliation yield one event.
-        let from = working.original.as_ref().map_or(0, |b| size(b));
+
+        // A plan may resize a set twice. Its one Event describes the whole change, from the size that was observed.
+        let from = working.original.as_ref().map_or(0, |original| size(original));
         let name = working.desired.metadata.name.as_deref().unwrap_or_default();
-        let direction = if from < replicas { "up" } else { "down" };
-        working.event =
-            (from != replicas).then(|| format!("Scaled {direction} replica set {name} from {from} to {replicas}"));
+        working.event = match replicas.cmp(&from) {
+            Ordering::Greater => Some(format!("Scaled up replica set {name} from {from} to {replicas}")),
+            Ordering::Less => Some(format!("Scaled down replica set {name} from {from} to {replicas}")),
+            Ordering::Equal => None,
+        };
         true
+    }
+
+    /// Like [`Self::resize`], but updates the set's annotations even if its size stays the same.
+    fn resize_and_annotate(&mut self, at: usize, replicas: i32) {
+        if !self.resize(at, replicas) {
+            self.annotate_size(at);
+        }
+    }
+
+    /// Records the Deployment's replicas in a set's annotations, which [`Self::was_scaled`] compares later.
+    fn annotate_size(&mut self, at: usize) {
+        let desired = desired_replicas(&self.deployment);
+        sets::record_size(&mut self.sets[at].desired, desired, desired + max_surge(&self.deployment));
     }
 
     /// Whether the Deployment has been scaled since its sets' annotations were written.
@@ -197,34 +244,40 @@ impl<'a> Planner<'a> {
         active.filter_map(|s| sets::annotated_count(s, sets::DESIRED_REPLICAS)).any(|desired| desired != replicas)
     }
 
-    /// Scales without rolling out: the only active set, or all of them proportionally.
+    /// Brings the sets to the Deployment's number of replicas, without moving a rollout forward.
     fn scale(&mut self) {
         let desired = desired_replicas(&self.deployment);
         let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].desired) > 0).collect();
-        let active_or_latest = match active.as_slice() {
+
+        // Outside a rollout, one set gets all replicas: the only one that has any, or else the newest.
+        let only_set = match active.as_slice() {
             [] => self.new.or_else(|| self.old_sets().last().copied()),
             [only] => Some(*only),
             _ => None,
         };
-        if let Some(at) = active_or_latest {
-            self.resize(at, desired, true);
+
+        if let Some(at) = only_set {
+            self.resize_and_annotate(at, desired);
         } else if self.is_saturated() {
+            // The new set alone has all desired replicas available, so the old ones are no longer needed.
             for at in self.active_old_sets() {
-                self.resize(at, 0, false);
+                self.resize(at, 0);
             }
         } else if is_rolling(&self.deployment) {
+            // In the middle of a rolling update each set keeps its share, so that scaling does not speed up a bad rollout.
             let sets: Vec<&ReplicaSet> = active.iter().map(|at| &self.sets[*at].desired).collect();
             for (at, replicas) in active.iter().zip(proportional_sizes(&self.deployment, &sets)) {
-                self.resize(*at, replicas, true);
+                self.resize_and_annotate(*at, replicas);
             }
         } else {
-            // The strategy continues in the next reconciliation, once their annotations are current.
+            // Recreate resizes the sets itself. It continues in the next reconciliation, once their annotations are current.
             for at in active {
-                self.resize(at, size(&self.sets[at].desired), true);
+                self.annotate_size(at);
             }
         }
     }
 
+    /// Whether the new set has the Deployment's replicas, all of them available.
     fn is_saturated(&self) -> bool {
         let desired = desired_replicas(&self.deployment);
         self.new.is_some_and(|at| {
@@ -235,20 +288,26 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Deletes the oldest empty sets beyond the history limit.
+    /// Plans to delete the old sets beyond `revisionHistoryLimit`, which are kept only for rollbacks.
     pub(super) fn prune_history(&mut self) {
-        let Some(limit) = self.deployment.spec.revision_history_limit.filter(|l| *l != i32::MAX) else { return };
+        let limit = match self.deployment.spec.revision_history_limit {
+            // The API defines the largest number as "keep all".
+            None | Some(i32::MAX) => return,
+            Some(limit) => usize::try_from(limit).unwrap_or(0),
+        };
+
+        // Sets that are being deleted already do not count. Of the others, those with the lowest revisions go.
         let mut old: Vec<usize> =
             self.old_sets().into_iter().filter(|at| !self.sets[*at].desired.is_deleting()).collect();
-        let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-        let revision = |at: &usize| sets::revision(&self.sets[*at].desired).unwrap_or(0);
-        old.sort_by_key(revision);
+        old.sort_by_key(|at| sets::revision(&self.sets[*at].desired).unwrap_or(0));
+        let surplus = old.len().saturating_sub(limit);
+
         for at in old.into_iter().take(surplus) {
+            // A set stays while it has or wants Pods, or while its status is too old to show whether it has any.
             let set = &self.sets[at].desired;
             let status = set.status.clone().unwrap_or_default();
-            let is_in_use = status.replicas != 0
-                || size(set) != 0
-                || set.metadata.generation.unwrap_or(0) > status.observed_generation.unwrap_or(0);
+            let is_status_stale = set.metadata.generation.unwrap_or(0) > status.observed_generation.unwrap_or(0);
+            let is_in_use = status.replicas != 0 || size(set) != 0 || is_status_stale;
             self.sets[at].delete = !is_in_use;
         }
     }
@@ -257,35 +316,46 @@ impl<'a> Planner<'a> {
         conditions::base_status(&self.deployment, &self.all_sets(), self.new_set(), self.now())
     }
 
+    /// Turns the differences between the planner's state and what was observed into a plan.
     fn finish(mut self, status: DeploymentStatus) -> Plan {
-        let deployment = self.observed.deployment;
-        let revision = |d: &Deployment| d.metadata.annotations.as_ref().and_then(|a| a.get(sets::REVISION).cloned());
-        let changed = deployment.status.as_ref().is_none_or(|old| comparable(old) != comparable(&status))
-            || revision(deployment) != revision(&self.deployment);
-        let requeue_after = conditions::requeue_after(&self.deployment, &status, self.now());
+        let observed = self.observed.deployment;
+
+        // The Deployment is written only if its status or its revision annotation changes, since the write triggers
+        // another reconciliation.
+        let is_changed = observed.status.as_ref().is_none_or(|old| comparable(old) != comparable(&status))
+            || revision_annotation(observed) != revision_annotation(&self.deployment);
+
+        // The timer is for the progress deadline, which does not run during a pause.
+        let requeue_after =
+            if is_paused(observed) { None } else { conditions::requeue_after(&self.deployment, &status, self.now()) };
+
         let mut writes = Vec::new();
-        for working in self.sets {
-            let set = Box::new(working.desired);
-            // Scale up first, so that nothing has been scaled down if a quota rejects that.
-            match working.original {
-                Some(_) if working.delete => writes.push((3, Write::Delete(set))),
-                None => writes.push((0, Write::Create { set, event: working.event })),
-                Some(original) if *original != *set => {
-                    let rank = if size(&original) < size(&set) { 1 } else { 2 };
-                    writes.push((rank, Write::Update { set, event: working.event }));
+        for WorkingSet { original, desired, event, delete } in self.sets {
+            let set = Box::new(desired);
+            match original {
+                None => writes.push((Order::Create, Write::Create { set, event })),
+                Some(_) if delete => writes.push((Order::Delete, Write::Delete(set))),
+                Some(original) if *original == *set => {}
+                Some(original) => {
+                    let order = if size(&original) < size(&set) { Order::ScaleUp } else { Order::OtherUpdate };
+                    writes.push((order, Write::Update { set, event }));
                 }
-                Some(_) => {}
             }
         }
-        writes.sort_by_key(|(rank, _)| *rank);
-        let writes = writes.into_iter().map(|(_, write)| write).collect();
+        // Sets grow first, so that none has shrunk if a quota rejects that.
+        writes.sort_by_key(|(order, _)| *order);
+
         self.deployment.status = Some(status);
         Plan {
-            writes,
-            status: changed.then(|| Box::new(self.deployment)),
-            requeue_after: requeue_after.filter(|_| !is_paused(deployment)),
+            writes: writes.into_iter().map(|(_, write)| write).collect(),
+            status: if is_changed { Some(Box::new(self.deployment)) } else { None },
+            requeue_after,
         }
     }
+}
+
+fn revision_annotation(deployment: &Deployment) -> Option<&String> {
+    deployment.metadata.annotations.as_ref()?.get(sets::REVISION)
 }
 
 fn is_paused(deployment: &Deployment) -> bool {

@@ -10,27 +10,35 @@ use super::sets::size;
 
 /// RollingUpdate: the new set grows as far as the surge allows, the old ones shrink as far as availability allows.
 pub(super) fn rolling(planner: &mut Planner<'_>) -> DeploymentStatus {
-    planner.find_new_set(true);
-    if !scale_up_new(planner) && !scale_down_old(planner) {
+    planner.ensure_new_set();
+
+    // A reconciliation takes one of the two steps. The write that results triggers the next.
+    let has_scaled = scale_up_new(planner) || scale_down_old(planner);
+    if !has_scaled {
         clean_up_if_complete(planner);
     }
     status(planner)
 }
 
-/// Recreate: the old Pods terminate before the new ones are created.
+/// Plans a step of the Recreate strategy, in which all old Pods terminate before a new one is created.
 pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
-    let mut scaled = false;
+    let mut has_scaled_down = false;
     for at in planner.active_old_sets() {
-        scaled |= planner.resize(at, 0, false);
+        has_scaled_down |= planner.resize(at, 0);
     }
-    if scaled || has_old_pods(planner) {
+
+    // Wait until the old Pods have stopped. Their end triggers another reconciliation.
+    if has_scaled_down || has_old_pods(planner) {
         return status(planner);
     }
-    planner.find_new_set(true);
+
+    // The new set gets all replicas at once.
+    planner.ensure_new_set();
     if let Some(at) = planner.new {
         let desired = desired_replicas(&planner.deployment);
-        planner.resize(at, desired, false);
+        planner.resize(at, desired);
     }
+
     clean_up_if_complete(planner);
     status(planner)
 }
@@ -46,54 +54,61 @@ fn clean_up_if_complete(planner: &mut Planner<'_>) {
     }
 }
 
+/// Moves the new set towards the Deployment's replicas. Returns whether its size changes.
 fn scale_up_new(planner: &mut Planner<'_>) -> bool {
     let Some(at) = planner.new else { return false };
-    let (current, desired) = (size(&planner.sets[at].desired), desired_replicas(&planner.deployment));
-    if current == desired {
-        return false;
-    }
-    let target = if current > desired {
+    let current = size(&planner.sets[at].desired);
+    let desired = desired_replicas(&planner.deployment);
+
+    let target = if current >= desired {
         desired
     } else {
+        // The set grows only as far as `maxSurge` leaves room beside the Pods that may exist.
         new_set_replicas(&planner.deployment, current, planner.max_existing_pods())
     };
-    planner.resize(at, target, false)
+    planner.resize(at, target)
 }
 
+/// Shrinks the old sets of a rolling update as far as `maxUnavailable` allows. Returns whether any of them shrinks.
 fn scale_down_old(planner: &mut Planner<'_>) -> bool {
     let old = planner.active_old_sets();
     let Some(new) = planner.new else { return false };
     if old.is_empty() {
         return false;
     }
+
+    // The new set's unavailable Pods may never become available, so they do not make up for old ones.
     let min_available = desired_replicas(&planner.deployment) - max_unavailable(&planner.deployment);
-    // The new set's unavailable Pods do not count towards availability.
     let new_unavailable = size(&planner.sets[new].desired) - planner.available_range(new).min;
     let max_scale_down = planner.total_replicas() - min_available - new_unavailable;
     if max_scale_down <= 0 {
-        return false;
+        return false; // The rollout waits for new Pods to become available.
     }
+
+    // Unavailable old Pods go first. That costs no availability, and they could otherwise block the rollout for good.
     let unhealthy = scale_down_unhealthy(planner, &old, max_scale_down);
     let healthy = scale_down_healthy(planner, &old, min_available);
     unhealthy + healthy > 0
 }
 
-/// Scales down unavailable old Pods first, since that does not reduce availability.
+/// Removes up to `max_scale_down` unavailable Pods from the old sets, and returns their number.
 fn scale_down_unhealthy(planner: &mut Planner<'_>, old: &[usize], max_scale_down: i32) -> i32 {
     let mut scaled_down = 0;
     for at in old {
-        let (current, available) = (size(&planner.sets[*at].desired), planner.available_range(*at).max);
+        let current = size(&planner.sets[*at].desired);
+        // If the set's status lags, only the Pods that are certain to be unavailable count.
+        let available = planner.available_range(*at).max;
         if scaled_down >= max_scale_down || current == 0 || current == available {
             continue;
         }
         let step = (max_scale_down - scaled_down).min(current - available);
-        planner.resize(*at, current - step, false);
+        planner.resize(*at, current - step);
         scaled_down += step;
     }
     scaled_down
 }
 
-/// Scales down the available old Pods that exceed the minimum.
+/// Removes as many Pods from the old sets as are available beyond the minimum, and returns their number.
 fn scale_down_healthy(planner: &mut Planner<'_>, old: &[usize], min_available: i32) -> i32 {
     let available: i32 = old.iter().chain(planner.new.iter()).map(|at| planner.available_range(*at).min).sum();
     let max_scale_down = available - min_available;
@@ -104,7 +119,7 @@ fn scale_down_healthy(planner: &mut Planner<'_>, old: &[usize], min_available: i
             continue;
         }
         let step = current.min(max_scale_down - scaled_down);
-        planner.resize(*at, current - step, false);
+        planner.resize(*at, current - step);
         scaled_down += step;
     }
     scaled_down

@@ -29,19 +29,22 @@ pub(crate) struct Plan {
 /// Decides how many Pods to create or which to delete. `active` are the set's own; `related` those of every set with
 /// the same owner.
 pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], now: Timestamp) -> Plan {
+    // The Pods of a set that is being deleted are left to the garbage collector.
     if set.is_deleting() {
         return Plan::default();
     }
+
     let desired = desired_replicas(set);
-    let surplus = active.len().saturating_sub(desired).min(BURST_REPLICAS);
-    let delete = if surplus == 0 {
-        Vec::new()
-    } else {
-        let mut order = rank::deletion_order(active.to_vec(), related, now);
-        order.truncate(surplus);
-        order
-    };
-    Plan { create: desired.saturating_sub(active.len()).min(BURST_REPLICAS), delete }
+    if active.len() <= desired {
+        let missing = desired - active.len();
+        return Plan { create: missing.min(BURST_REPLICAS), delete: Vec::new() };
+    }
+
+    // The Pods whose loss matters least are deleted, such as those that are not ready yet.
+    let surplus = active.len() - desired;
+    let mut delete = rank::deletion_order(active.to_vec(), related, now);
+    delete.truncate(surplus.min(BURST_REPLICAS));
+    Plan { create: 0, delete }
 }
 
 pub(super) fn desired_replicas(set: &ReplicaSet) -> usize {
@@ -53,8 +56,9 @@ fn min_ready_seconds(set: &ReplicaSet) -> i32 {
     set.spec.min_ready_seconds.unwrap_or(0)
 }
 
-/// The set's new status, or `None` if it is unchanged. `terminating` is reported only for kinds with that field, and
-/// `failure` is why Pods could not be created or deleted.
+/// Computes a set's status from its active Pods. Returns `None` if the set has that status already.
+///
+/// `terminating` is reported only for kinds with that field, and `failure` is why Pods could not be created or deleted.
 pub(crate) fn status(
     set: &ReplicaSet,
     active: &[Arc<Pod>],
@@ -63,31 +67,42 @@ pub(crate) fn status(
     now: Timestamp,
 ) -> Option<ReplicaSetStatus> {
     let old = set.status.clone().unwrap_or_default();
-    let template = set.spec.template.as_ref().and_then(|t| t.metadata.as_ref()?.labels.as_ref());
-    let labels = Selector::from_map(template.into_iter().flatten());
-    let count_if = |predicate: &dyn Fn(&Pod) -> bool| {
-        i32::try_from(active.iter().filter(|p| predicate(p)).count()).unwrap_or(i32::MAX)
-    };
+
+    // A Pod is fully labeled if it has all labels of the template, which may be more than the selector requires.
+    let template_labels = set.spec.template.as_ref().and_then(|template| template.metadata.as_ref()?.labels.as_ref());
+    let all_labels = Selector::from_map(template_labels.into_iter().flatten());
+
+    // Whether Pods are missing or in excess tells whether a failure was that of a create or of a delete.
+    let has_too_few = active.len() < desired_replicas(set);
+
     let min_ready = min_ready_seconds(set);
     let status = ReplicaSetStatus {
-        replicas: count_if(&|_| true),
-        fully_labeled_replicas: non_zero(count_if(&|p| labels.matches(&p.metadata.labels))),
-        ready_replicas: non_zero(count_if(&pods::is_ready)),
-        available_replicas: non_zero(count_if(&|p| pods::is_available(p, min_ready, now))),
+        replicas: count(active, |_| true),
+        fully_labeled_replicas: non_zero(count(active, |pod| all_labels.matches(&pod.metadata.labels))),
+        ready_replicas: non_zero(count(active, pods::is_ready)),
+        available_replicas: non_zero(count(active, |pod| pods::is_available(pod, min_ready, now))),
         terminating_replicas: terminating.map(|count| i32::try_from(count).unwrap_or(i32::MAX)),
         observed_generation: set.metadata.generation,
-        conditions: conditions(
-            old.conditions.as_deref().unwrap_or_default(),
-            failure,
-            active.len() < desired_replicas(set),
-            now,
-        ),
+        conditions: conditions(old.conditions.as_deref().unwrap_or_default(), failure, has_too_few, now),
     };
-    let comparable = |s: &ReplicaSetStatus| {
-        let counts = [s.fully_labeled_replicas, s.ready_replicas, s.available_replicas].map(Option::unwrap_or_default);
-        (s.replicas, counts, s.terminating_replicas, s.observed_generation, s.conditions.clone().unwrap_or_default())
-    };
-    (comparable(&old) != comparable(&status)).then_some(status)
+
+    if is_equivalent(&old, &status) { None } else { Some(status) }
+}
+
+/// The number of Pods that meet a condition.
+fn count(pods: &[Arc<Pod>], condition: impl Fn(&Pod) -> bool) -> i32 {
+    i32::try_from(pods.iter().filter(|pod| condition(pod)).count()).unwrap_or(i32::MAX)
+}
+
+/// Whether two statuses are stored alike. The API omits most counts when they are zero, and an empty list.
+fn is_equivalent(a: &ReplicaSetStatus, b: &ReplicaSetStatus) -> bool {
+    a.replicas == b.replicas
+        && a.fully_labeled_replicas.unwrap_or(0) == b.fully_labeled_replicas.unwrap_or(0)
+        && a.ready_replicas.unwrap_or(0) == b.ready_replicas.unwrap_or(0)
+        && a.available_replicas.unwrap_or(0) == b.available_replicas.unwrap_or(0)
+        && a.terminating_replicas == b.terminating_replicas
+        && a.observed_generation == b.observed_generation
+        && a.conditions.as_deref().unwrap_or_default() == b.conditions.as_deref().unwrap_or_default()
 }
 
 fn conditions(
