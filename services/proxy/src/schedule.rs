@@ -160,33 +160,45 @@ impl Scheduler {
         })
     }
 
-    /// Runs the pending sync, and schedules a retry if it fails.
+    /// Runs the pending sync. The actor handles nothing else meanwhile, so later changes are collected for the next one.
     fn sync(&mut self, context: &mut Context<Self>) {
-        let Some(mut pending) = self.pending.take() else { return };
+        let Some(pending) = self.pending.take() else { return };
+
         let request = SyncRules { triggers: pending.triggers.clone(), rewrite: pending.rewrite };
         let syncer = self.syncer.clone();
         let sync = async move { anyhow::Ok(syncer.send(request).await??) };
-        context.wait(sync.into_actor(self).map(|result, this, _| {
-            this.last_sync = Instant::now();
-            match result {
-                Ok(transactions) => {
-                    this.tamper.record_own_transactions(transactions);
-                    this.latency.record(Timestamp::now(), &this.dependencies.progress.families());
-                    this.acknowledge_barriers();
-                    if transactions > 0 {
-                        this.dependencies.lease.changed();
-                    }
-                }
-                Err(error) => {
-                    this.tamper.record_own_transactions(this.dependencies.progress.take_partial_transactions());
-                    // The syncer remembers which family it has yet to rewrite.
-                    pending.rewrite = false;
-                    let backoff = pending.backoff.next_delay();
-                    tracing::error!(%error, ?backoff, "failed to write rules");
-                    *this.queue(backoff) = pending;
+        context.wait(sync.into_actor(self).map(|result, this, _| this.on_sync_finished(pending, result)));
+    }
+
+    /// Handles the result of a sync of the rules, which is its number of transactions in the kernel.
+    fn on_sync_finished(&mut self, mut pending: Pending, result: anyhow::Result<usize>) {
+        self.last_sync = Instant::now();
+
+        // In both cases the watch for tampering is told of this proxy's transactions, so that it reports only others.
+        match result {
+            Ok(transactions) => {
+                self.tamper.record_own_transactions(transactions);
+
+                // The rules now reflect every event so far, which is what the metric and the barriers wait for.
+                self.latency.record(Timestamp::now(), &self.dependencies.progress.families());
+                self.acknowledge_barriers();
+
+                // The proxy's Lease reports how current its rules are, so it is renewed early after a change.
+                if transactions > 0 {
+                    self.dependencies.lease.changed();
                 }
             }
-        }));
+            Err(error) => {
+                // One IP family may have been written before the other failed.
+                self.tamper.record_own_transactions(self.dependencies.progress.take_partial_transactions());
+
+                // The retry keeps the causes and the backoff. The syncer remembers which family it has yet to rewrite.
+                pending.rewrite = false;
+                let backoff = pending.backoff.next_delay();
+                tracing::error!(%error, ?backoff, "failed to write rules");
+                *self.queue(backoff) = pending;
+            }
+        }
     }
 
     fn verify(&mut self, context: &mut Context<Self>) {

@@ -124,6 +124,14 @@ pub struct Syncer {
     backoff: Backoff,
 }
 
+/// A transaction that has changed the rules of one family.
+struct Written {
+    /// The family's index in [`Syncer::served`].
+    at: usize,
+    /// Whether it replaced all rules, and not only those that had changed.
+    is_rewrite: bool,
+}
+
 impl Syncer {
     /// A syncer for the proxy's flags, whose first sync replaces whatever rules it finds.
     ///
@@ -193,42 +201,72 @@ impl Syncer {
     /// The kernel rejected the rules, or the mode's tools cannot be run. The other family is still synced.
     pub async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
         let started = Instant::now();
+
+        // The catalog knows which Services have changed since the last sync. Without one, all are planned again.
         let replan_all = self.catalog.is_none();
-        let catalog = self.catalog.clone();
-        let catalog =
-            catalog.unwrap_or_else(|| Catalog::from_objects(self.stores.services.list(), self.stores.slices.list()));
+        let catalog = match &self.catalog {
+            Some(catalog) => catalog.clone(),
+            None => Catalog::from_objects(self.stores.services.list(), self.stores.slices.list()),
+        };
         let changed = catalog.take_changed();
         self.add_node_families();
-        let (mut written, mut outcome) = (Vec::new(), Ok(()));
+
+        // Each IP family has its own rules. A failure in one does not keep the other from being written.
+        let mut written = Vec::new();
+        let mut first_error = None;
         for at in 0..self.served.len() {
             let FamilyRules { options, plan, applied, .. } = &mut self.served[at];
             let node = self.stores.node_view(options.family);
+            let has_changes = plan.update(&catalog, &changed, replan_all, node, self.mode, options);
+
+            // The kernel's rules are unknown at first, after a failure, and after another process has changed them.
             let is_rewrite = applied.is_none();
-            if plan.update(&catalog, &changed, replan_all, node, self.mode, options) || is_rewrite {
-                match self.write_rules(at, triggers, started).await {
-                    Ok(true) => written.push((at, is_rewrite)),
-                    Ok(false) => {}
-                    Err(error) => outcome = outcome.and(Err(error)),
-                }
+            if !has_changes && !is_rewrite {
+                continue;
+            }
+            match self.write_rules(at, triggers, started).await {
+                Ok(true) => written.push(Written { at, is_rewrite }),
+                // The changes to the Services have left the rules the same.
+                Ok(false) => {}
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
+
+        // These steps follow for each family whose rules are current, even if the other has failed. Without the cleanup,
+        // UDP flows would keep going to endpoints that are gone.
         self.publish_health_checks();
         for rules in self.served.iter_mut().filter(|rules| rules.applied.is_some()) {
             rules.clean_conntrack().await;
         }
-        outcome.inspect_err(|_| self.progress.0.lock().partial_transactions = written.len())?;
+
+        if let Some(error) = first_error {
+            // The caller must still learn of the transactions, or it would take them for another process's changes.
+            self.progress.0.lock().partial_transactions = written.len();
+            return Err(error);
+        }
+
+        // These intents have had their span now, so the span of a later sync does not choose them as its parent again.
         if !written.is_empty() {
             self.handled.record(triggers);
         }
+
         let removals = self.remove_leftovers().await;
         self.progress.mark_synced(self.served.iter().map(|rules| rules.options.family).collect());
         self.backoff.reset();
-        // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
-        for (at, _) in written.iter().filter(|(_, is_rewrite)| *is_rewrite || self.mode == Mode::Iptables) {
-            let rules = &mut self.served[*at];
-            rules.last_listing = self.mode.list_rules(&rules.options).await.ok();
-        }
+
+        self.record_listings(&written).await;
         Ok(written.len() + removals)
+    }
+
+    /// Lists the rules that were just written, for [`Self::verify`] to compare the kernel's with later.
+    async fn record_listings(&mut self, written: &[Written]) {
+        for Written { at, is_rewrite } in written {
+            // A listing takes time in proportion to the table, so an incremental change of nftables leaves it to `verify`.
+            if *is_rewrite || self.mode == Mode::Iptables {
+                let rules = &mut self.served[*at];
+                rules.last_listing = self.mode.list_rules(&rules.options).await.ok();
+            }
+        }
     }
 
     /// Starts to serve the families of the Node's addresses, or IPv4 if it has none. No family is ever dropped, so that
@@ -248,27 +286,37 @@ impl Syncer {
     /// Applies the plan of the family `self.served[at]` to the kernel. Returns whether that took a transaction.
     async fn write_rules(&mut self, at: usize, triggers: &Triggers, started: Instant) -> Result<bool, Error> {
         let rules = &mut self.served[at];
-        // If this fails, `applied` stays `None`, so the next sync writes all rules.
+
+        // The script has only the differences from the applied rules, or all rules if those are unknown. They stay
+        // unknown if anything below fails, so that the next sync writes all of them.
         let applied = rules.applied.take();
         let is_rewrite = applied.is_none();
         let (script, new_rules) = self.mode.script(&mut rules.plan, applied, &rules.options).await?;
-        if !script.is_empty() {
-            rules.last_listing = None;
-            let (family, service_ports) = (rules.options.family, rules.plan.port_count());
-            let span = self.span(triggers);
-            span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
-            if let Err(error) = self.mode.apply(family, &script, is_rewrite).instrument(span.clone()).await {
-                span.fail(error.to_string());
-                return Err(error);
-            }
-            metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
-            span.in_scope(|| {
-                let took = started.elapsed();
-                tracing::info!(%family, service_ports, bytes = script.len(), ?took, "rules changed");
-            });
+        if script.is_empty() {
+            rules.applied = Some(new_rules);
+            return Ok(false);
+        }
+
+        // The last listing of the kernel's rules is about to be outdated, and must not make `verify` report a drift.
+        rules.last_listing = None;
+        let family = rules.options.family;
+        let service_ports = rules.plan.port_count();
+
+        // Only a sync that changes the kernel has a span, which continues the trace of the change that caused it.
+        let span = self.span(triggers);
+        span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
+        if let Err(error) = self.mode.apply(family, &script, is_rewrite).instrument(span.clone()).await {
+            span.fail(error.to_string());
+            return Err(error);
         }
         self.served[at].applied = Some(new_rules);
-        Ok(!script.is_empty())
+
+        metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
+        span.in_scope(|| {
+            let took = started.elapsed();
+            tracing::info!(%family, service_ports, bytes = script.len(), ?took, "rules changed");
+        });
+        Ok(true)
     }
 
     /// Whether the kernel still has the rules that it had after the last change. The first call after an incremental
@@ -294,20 +342,29 @@ impl Syncer {
         span("sync rules").kind(Kind::Consumer).parent(parent).links(&links).start()
     }
 
-    /// Removes the rules of the other mode, and of a family that `--cluster-cidr` does not have. Runs after the current
-    /// rules are in place, so that Services keep working during a switch. Returns the number of transactions in this
-    /// mode.
+    /// Removes the rules that an earlier run with other flags may have left. It runs after the current rules are in
+    /// place, so that Services keep working during a switch. Returns the number of transactions in the current mode.
     async fn remove_leftovers(&mut self) -> usize {
-        if std::mem::replace(&mut self.leftovers_removed, true) {
+        if self.leftovers_removed {
             return 0;
         }
+        self.leftovers_removed = true;
+
+        // The rules of the other mode, iptables or nftables, are obsolete in every family.
         let families = self.served.iter().map(|rules| &rules.options).chain(&self.unserved);
-        let other_family = self.unserved.iter().filter(|_| !self.follows_node).map(|options| (self.mode, options));
-        let leftovers: Vec<_> = families.map(|options| (self.mode.other(), options)).chain(other_family).collect();
+        let mut leftovers: Vec<_> = families.map(|options| (self.mode.other(), options)).collect();
+
+        // So are this mode's in a family that `--cluster-cidr` does not have. Without that flag the proxy follows the
+        // Node's addresses, and may still come to serve the family.
+        if !self.follows_node {
+            leftovers.extend(self.unserved.iter().map(|options| (self.mode, options)));
+        }
+
         let mut transactions = 0;
         for (mode, options) in leftovers {
             match mode.remove_rules(options).await {
-                Ok(removed) => transactions += usize::from(removed && mode == self.mode),
+                Ok(true) if mode == self.mode => transactions += 1,
+                Ok(_) => {}
                 Err(error) => {
                     let family = options.family;
                     tracing::warn!(%error, %family, "failed to remove the rules of {mode} mode; retrying later");
