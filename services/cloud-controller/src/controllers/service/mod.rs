@@ -59,11 +59,13 @@ struct ServiceController {
 #[async_trait::async_trait]
 impl Reconciler for ServiceController {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
+        // Two keys stand for work on all load balancers. Every other key is a Service's.
         match (key.namespace.as_str(), key.name.as_str()) {
             ("", NODES_KEY) => Ok(self.update_nodes().await),
             ("", ORPHANS_KEY) => Ok(self.delete_orphans().await),
             _ => match self.services.get(key) {
                 Some(service) if service.wants_load_balancer() => self.ensure(&service).await,
+                // The finalizer shows that it may still have one, although it is being deleted or has changed its type.
                 Some(service) if plan::has_finalizer(&service) => self.delete(&service).await,
                 _ => Ok(Action::Done),
             },
@@ -72,42 +74,63 @@ impl Reconciler for ServiceController {
 }
 
 impl ServiceController {
+    /// Gives a Service of type LoadBalancer its load balancer, and publishes the address in the Service's status.
     async fn ensure(&self, service: &Service) -> Result<Action, ReconcileError> {
         self.events.event(service, EventType::Normal, "EnsuringLoadBalancer", "Ensuring load balancer");
+
+        // The finalizer comes first, so that the Service cannot disappear and leave its load balancer behind.
         let service = &self.set_finalizer(service, true).await?;
+
+        // Without nodes the Service still gets its address, and the user gets a warning.
         let nodes = self.eligible_nodes();
         if nodes.is_empty() {
             self.report_no_nodes(service);
         }
-        let load_balancer =
-            match provider::call("cloud.EnsureLoadBalancer", self.provider.ensure(service, &nodes)).await {
-                Ok(load_balancer) => load_balancer,
-                Err(error) => {
-                    self.report_failure(service, "failed to ensure load balancer", &error);
-                    if !error.is::<Rejected>() {
-                        return Ok(Action::RequeueAfter(RETRY_INTERVAL));
-                    }
-                    self.set_ingress(service, &[]).await?;
-                    return Ok(Action::RequeueAfter(EVENT_REFRESH_INTERVAL));
-                }
-            };
+
+        let ensured = provider::call("cloud.EnsureLoadBalancer", self.provider.ensure(service, &nodes)).await;
+        if let Err(error) = &ensured {
+            self.report_failure(service, "failed to ensure load balancer", error);
+        }
+        let load_balancer = match ensured {
+            Ok(load_balancer) => load_balancer,
+            // The Service cannot have one, for example because the pool is exhausted, so its status must show none. It
+            // is queued again when an address is released, and the timer only keeps its Event from expiring.
+            Err(error) if error.is::<Rejected>() => {
+                self.set_ingress(service, &[]).await?;
+                return Ok(Action::RequeueAfter(EVENT_REFRESH_INTERVAL));
+            }
+            // Any other failure may be temporary, so the status keeps its address.
+            Err(_) => return Ok(Action::RequeueAfter(RETRY_INTERVAL)),
+        };
+
         self.set_ingress(service, &load_balancer.ingress).await?;
         self.events.event(service, EventType::Normal, "EnsuredLoadBalancer", "Ensured load balancer");
+
+        if load_balancer.warnings.is_empty() {
+            return Ok(Action::Done);
+        }
+
+        // Warnings are repeated as long as they apply, because Events expire.
         for warning in &load_balancer.warnings {
             self.events.event(service, EventType::Warning, warning.reason, &warning.message);
         }
-        Ok(if load_balancer.warnings.is_empty() { Action::Done } else { Action::RequeueAfter(EVENT_REFRESH_INTERVAL) })
+        Ok(Action::RequeueAfter(EVENT_REFRESH_INTERVAL))
     }
 
+    /// Deletes the load balancer of a Service that no longer wants one.
     async fn delete(&self, service: &Service) -> Result<Action, ReconcileError> {
         self.events.event(service, EventType::Normal, "DeletingLoadBalancer", "Deleting load balancer");
+
         let deleted = provider::call("cloud.EnsureLoadBalancerDeleted", self.provider.ensure_deleted(service)).await;
         if let Err(error) = deleted {
             self.report_failure(service, "failed to delete load balancer", &error);
             return Ok(Action::RequeueAfter(RETRY_INTERVAL));
         }
+
+        // The finalizer goes last, because a terminating Service disappears with it.
         let service = &self.set_ingress(service, &[]).await?;
         self.set_finalizer(service, false).await?;
+
         self.events.event(service, EventType::Normal, "DeletedLoadBalancer", "Deleted load balancer");
         Ok(Action::Done)
     }

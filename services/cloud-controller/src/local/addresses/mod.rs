@@ -90,32 +90,57 @@ impl Actor for Allocator {
 impl Handler<Allocate> for Allocator {
     type Result = AtomicResponse<Self, anyhow::Result<Allocation>>;
 
+    /// Finds the address of a Service's load balancer: the one that it has, or else a new one from the pool. The actor
+    /// handles no other message meanwhile, so two Services never get the same one.
     fn handle(&mut self, Allocate(service): Allocate, _: &mut Self::Context) -> Self::Result {
-        let (pool, table, sql, allocated) = (self.pool, self.table.clone(), self.sql, self.allocated.clone());
-        let (uid, services) = (service.uid().to_owned(), self.services.list());
+        // The future cannot borrow the actor, so it gets copies.
+        let Self { pool, sql, .. } = *self;
+        let table = self.table.clone();
+        let allocated = self.allocated.clone();
+        let services = self.services.list();
         let nodes = plan::node_addresses(&self.nodes.list());
+        let uid = service.uid().to_owned();
+
         let allocate = async move {
-            let current = pool.current_address(&service, &services);
-            let ceded = current.and_then(|address| Some((address, nodes.get(&address)?.clone())));
-            let current = current.filter(|_| ceded.is_none());
-            // Skip the database, so that existing load balancers recover from a restart during a database outage.
-            if let Some(address) = current.filter(|address| pool.matches_requested_ip(*address, &service)) {
+            // A Node's address takes precedence, even over a Service that had it first.
+            let mut current = pool.current_address(&service, &services);
+            let mut ceded = None;
+            if let Some(address) = current
+                && let Some(node) = nodes.get(&address)
+            {
+                ceded = Some((address, node.clone()));
+                current = None;
+            }
+
+            // The Service keeps the address in its status, unless its `loadBalancerIP` names another. This needs no
+            // database, so existing load balancers recover from a restart during a database outage.
+            if let Some(address) = current
+                && pool.matches_requested_ip(address, &service)
+            {
                 return Ok(Allocation { address, unmet_request: None, ceded });
             }
+
             let stored = table.run(async |db| sql.load(db).await).await?;
-            match (pool.choose(&service, &services, &nodes, &[&allocated, &stored]), current) {
-                (Ok(address), _) => {
+            match pool.choose(&service, &services, &nodes, &[&allocated, &stored]) {
+                // The row reserves the address until the Service's status shows it, even across a restart.
+                Ok(address) => {
                     table.run(async |db| sql.insert(db, service.uid(), address).await).await?;
                     Ok(Allocation { address, unmet_request: None, ceded })
                 }
-                (Err(rejected), Some(address)) => Ok(Allocation { address, unmet_request: Some(rejected), ceded }),
-                (Err(rejected), None) => Err(rejected.into()),
+                // If the requested address is not available, a Service that has a working one keeps that.
+                Err(rejected) => match current {
+                    Some(address) => Ok(Allocation { address, unmet_request: Some(rejected), ceded }),
+                    None => Err(rejected.into()),
+                },
             }
         };
+
         AtomicResponse::new(Box::pin(allocate.into_actor(self).map(|result: anyhow::Result<Allocation>, this, _| {
-            result.inspect(|allocation| {
+            // The actor remembers the allocation too, in case the database is lost before the status is written.
+            if let Ok(allocation) = &result {
                 this.allocated.insert(uid, allocation.address);
-            })
+            }
+            result
         })))
     }
 }
@@ -138,8 +163,8 @@ impl Handler<Retain> for Allocator {
         self.allocated.retain(|uid, _| uids.contains(uid));
         let services = self.services.list();
         for service in services.iter().filter(|service| service.wants_load_balancer()) {
-            if let Some(address) =
-                self.pool.current_address(service, &services).filter(|_| uids.contains(service.uid()))
+            if uids.contains(service.uid())
+                && let Some(address) = self.pool.current_address(service, &services)
             {
                 self.allocated.entry(service.uid().to_owned()).or_insert(address);
             }

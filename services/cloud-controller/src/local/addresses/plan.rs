@@ -47,7 +47,8 @@ impl Pool {
             .then_some(address)
     }
 
-    /// The requested address, else the one that the Service was allocated before, else the lowest free one.
+    /// Chooses a Service's address: the one that it requests, else the one that it was allocated before, else the lowest
+    /// free one of the pool.
     pub(super) fn choose(
         self,
         service: &Service,
@@ -55,32 +56,33 @@ impl Pool {
         nodes: &NodeAddresses,
         allocations: &[&Allocations],
     ) -> Result<IpAddr, Rejected> {
-        let mut holders: BTreeMap<IpAddr, &str> = BTreeMap::new();
-        let allocated = allocations
-            .iter()
-            .flat_map(|allocations| allocations.iter())
-            .map(|(uid, address)| (*address, uid.as_str()));
-        let in_status =
-            services.iter().flat_map(|other| other.ingress_addresses().map(|address| (address, other.uid())));
-        holders.extend(allocated.chain(in_status).filter(|(_, uid)| *uid != service.uid()));
-
         let pool = self.0;
-        let Some(text) = self.requested_ip(service) else {
+        let holders = other_holders(service, services, allocations);
+
+        let Some(requested) = self.requested_ip(service) else {
+            // An earlier allocation comes first, so that a retry after a failed status update gets the same address.
             let previous = allocations.iter().filter_map(|allocations| allocations.get(service.uid()).copied());
-            let mut candidates = previous.filter(|address| self.0.is_usable(*address)).chain(pool.addresses());
+            let mut candidates = previous.filter(|address| pool.is_usable(*address)).chain(pool.addresses());
             let free = candidates.find(|address| !holders.contains_key(address) && !nodes.contains_key(address));
             return free.ok_or_else(|| self.exhausted(nodes));
         };
-        let Some(address) = text.parse().ok().filter(|address| self.0.is_usable(*address)) else {
-            return Err(Rejected(format!("loadBalancerIP {text:?} is not a usable address of the pool {pool}")));
+
+        // A Service that requests an address gets that one or none. Each rejection names the obstacle.
+        let Some(address) = requested.parse().ok().filter(|address| pool.is_usable(*address)) else {
+            return Err(Rejected(format!("loadBalancerIP {requested:?} is not a usable address of the pool {pool}")));
         };
         if let Some(node) = nodes.get(&address) {
             return Err(Rejected(format!("loadBalancerIP {address} is in use by Node {node}")));
         }
-        let Some(holder) = holders.get(&address) else { return Ok(address) };
-        let holder = services.iter().find(|other| other.uid() == *holder);
-        let holder = holder.map_or("a deleted Service".to_owned(), |holder| format!("Service {}", holder.key()));
-        Err(Rejected(format!("loadBalancerIP {address} is in use by {holder}")))
+        if let Some(uid) = holders.get(&address) {
+            let holder = match services.iter().find(|other| other.uid() == *uid) {
+                Some(holder) => format!("Service {}", holder.key()),
+                // Its allocation has not been released yet.
+                None => "a deleted Service".to_owned(),
+            };
+            return Err(Rejected(format!("loadBalancerIP {address} is in use by {holder}")));
+        }
+        Ok(address)
     }
 
     /// Names a Node in the pool, since the Services alone would not explain why no address is left.
@@ -89,6 +91,17 @@ impl Pool {
         let node = node.map(|(address, name)| format!("; Node {name} has {address}"));
         Rejected(format!("the address pool {} is exhausted{}", self.0, node.unwrap_or_default()))
     }
+}
+
+/// The addresses that Services other than `service` have, by an allocation or in their status, each with its Service's UID.
+fn other_holders<'a>(
+    service: &Service,
+    services: &'a [Arc<Service>],
+    allocations: &[&'a Allocations],
+) -> BTreeMap<IpAddr, &'a str> {
+    let allocated = allocations.iter().copied().flatten().map(|(uid, address)| (*address, uid.as_str()));
+    let in_status = services.iter().flat_map(|other| other.ingress_addresses().map(|address| (address, other.uid())));
+    allocated.chain(in_status).filter(|(_, uid)| *uid != service.uid()).collect()
 }
 
 /// The rows to delete, and then to insert.
