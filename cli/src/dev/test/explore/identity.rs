@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use trireme_inspect::access::Api;
 use trireme_machinery::{meta, tree};
@@ -15,35 +15,51 @@ const TOKEN_SECONDS: u64 = 7 * 24 * 3600;
 
 pub(super) struct Identity {
     pub(super) user: String,
-    /// The name of the ServiceAccount and of its binding, and the kubeconfig with its token.
-    pub(super) own: Option<(String, NamedTempFile)>,
+    /// `None` for an operator that is running already, and has its own user.
+    pub(super) account: Option<Account>,
+}
+
+/// A ServiceAccount that this command has created.
+pub(super) struct Account {
+    /// Also the name of its ClusterRoleBinding.
+    name: String,
+    /// It has the account's token.
+    pub(super) kubeconfig: NamedTempFile,
 }
 
 impl Identity {
+    /// Uses the `existing` user, or else creates a ServiceAccount that may do everything.
     pub(super) async fn new(api: &Api, existing: Option<&str>) -> anyhow::Result<Self> {
         if let Some(user) = existing {
-            return Ok(Self { user: user.to_owned(), own: None });
+            return Ok(Self { user: user.to_owned(), account: None });
         }
-        let post = async |path: &str, object| objects::post(api, path, &object).await.map_err(objects::error);
-        let account = post(ACCOUNTS, json!({"metadata": {"generateName": "explored-operator-"}})).await?;
-        let name = meta::name(&account);
+
+        let created = post(api, ACCOUNTS, json!({"metadata": {"generateName": "explored-operator-"}})).await?;
+        let name = meta::name(&created).to_owned();
+
         let binding = json!({
             "metadata": {"name": name},
             "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
             "subjects": [{"kind": "ServiceAccount", "namespace": "default", "name": name}],
         });
-        post(BINDINGS, binding).await?;
-        let issued =
-            post(&format!("{ACCOUNTS}/{name}/token"), json!({"spec": {"expirationSeconds": TOKEN_SECONDS}})).await?;
+        post(api, BINDINGS, binding).await?;
+
+        let token_request = json!({"spec": {"expirationSeconds": TOKEN_SECONDS}});
+        let issued = post(api, &format!("{ACCOUNTS}/{name}/token"), token_request).await?;
+        let token = tree::text(&issued, &["status", "token"]);
         let mut kubeconfig = NamedTempFile::new()?;
-        kubeconfig
-            .write_all(api.kubeconfig_with_token(tree::text(&issued, &["status", "token"])).to_string().as_bytes())?;
-        Ok(Self { user: format!("system:serviceaccount:default:{name}"), own: Some((name.to_owned(), kubeconfig)) })
+        kubeconfig.write_all(api.kubeconfig_with_token(token).to_string().as_bytes())?;
+
+        Ok(Self { user: format!("system:serviceaccount:default:{name}"), account: Some(Account { name, kubeconfig }) })
     }
 
     pub(super) async fn remove(self, api: &Api) -> anyhow::Result<()> {
-        let Some((name, _)) = self.own else { return Ok(()) };
+        let Some(Account { name, .. }) = self.account else { return Ok(()) };
         objects::delete(api, &format!("{BINDINGS}/{name}")).await?;
         objects::delete(api, &format!("{ACCOUNTS}/{name}")).await
     }
+}
+
+async fn post(api: &Api, path: &str, object: Value) -> anyhow::Result<Value> {
+    objects::post(api, path, &object).await.map_err(objects::error)
 }

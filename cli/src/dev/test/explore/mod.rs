@@ -5,17 +5,21 @@
 //!
 //! | module | concern |
 //! |---|---|
-//! | `trial`, `plan` | the faults to try, and their seeds |
+//! | `trial`, `plan`, `fault` | the faults to try, their seeds, and the Fault objects that inject them |
 //! | `testbed`, `identity`, `process` | a cluster to run on, the operator's user, and the processes |
-//! | `runner`, `inject` | one run, and the steps of its fault |
+//! | `baseline` | the runs without a fault |
+//! | `runner`, `inject`, `recovery` | one run, the steps of its fault, and the wait for its final state |
 //! | `state`, `names` | compare the objects that two runs end with |
 //! | `report` | the verdicts as text, JSON and JUnit |
 
+mod baseline;
+mod fault;
 mod identity;
 mod inject;
 mod names;
 mod plan;
 mod process;
+mod recovery;
 mod report;
 mod runner;
 mod state;
@@ -29,8 +33,8 @@ use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use self::{
+    baseline::Baseline,
     report::{Outcome, Report, Verdict},
-    runner::Baseline,
     testbed::Testbed,
     trial::{Class, Trial},
 };
@@ -93,25 +97,31 @@ impl Options {
 
 /// Leaves the cluster as it was, and writes the reports, even after an error.
 pub(super) async fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let mut classes = options.only.iter().copied().chain(options.seed.as_ref().map(Trial::class));
+    let mut requested = options.only.iter().copied().chain(options.seed.as_ref().map(Trial::class));
     ensure!(
-        options.operator.is_some() || !classes.any(Class::restarts_operator),
+        options.operator.is_some() || !requested.any(Class::restarts_operator),
         "crash and stale-view restart the operator, so they need --operator"
     );
+
     let report = RefCell::new(Report::new(options)?);
-    let result = explore_and_restore(options, &report).await;
+    let explored = explore_and_restore(options, &report).await;
+
     let report = report.into_inner();
-    let written = report.write_files(result.as_ref().err());
-    result.and(written)?;
+    let written = report.write_files(explored.as_ref().err());
+    explored.and(written)?;
     report.print_summary()
 }
 
 async fn explore_and_restore(options: &Options, report: &RefCell<Report>) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
+
+    // A signal may interrupt the start of forks, which leave nothing behind, but not the setup of the user's cluster.
     let testbeds = match options.jobs {
         1 => vec![Testbed::on_cluster(options).await?],
         _ => signals.interrupt(Testbed::on_forks(options)).await?,
     };
+
+    // Every testbed is closed whatever happens, and the first error is returned.
     let mut result = signals.interrupt(explore(&testbeds, options, report)).await;
     for testbed in testbeds {
         result = result.and(testbed.close().await);
@@ -119,31 +129,51 @@ async fn explore_and_restore(options: &Options, report: &RefCell<Report>) -> any
     result
 }
 
+/// Runs the test without a fault, plans the trials from what it has seen, and runs them until the budget is used up.
 async fn explore(testbeds: &[Testbed], options: &Options, report: &RefCell<Report>) -> anyhow::Result<()> {
+    // The runs without a fault count against `--budget` too.
     let started = Instant::now();
     let baseline = Baseline::measure(testbeds, options).await?;
-    let mut trials = match &options.seed {
-        Some(seed) => vec![seed.clone()],
-        None => plan::trials(&baseline.requests, &baseline.test_requests),
-    };
-    trials.retain(|trial| options.only.is_empty() || options.only.contains(&trial.class()));
-    trials.retain(|trial| options.operator.is_some() || !trial.class().restarts_operator());
+
+    let trials = select_trials(&baseline, options);
     ensure!(!trials.is_empty(), "the operator's and the test's requests allow no fault of the kinds in --only");
     report.borrow_mut().begin(&baseline, &trials)?;
+
+    // Each testbed is one job, which takes the next trial from the shared queue whenever it is free.
     let queue = RefCell::new(trials.iter());
-    let next = || queue.borrow_mut().next().filter(|_| options.budget.is_none_or(|budget| started.elapsed() < budget));
-    let work = async |testbed: &Testbed| {
-        while let Some(trial) = next() {
+    let jobs = testbeds.iter().map(async |testbed| {
+        while options.budget.is_none_or(|budget| started.elapsed() < budget) {
+            let Some(trial) = queue.borrow_mut().next() else { break };
             let run = runner::run_trial(testbed, options, &baseline, trial).await;
             let outcome = Outcome::new(trial, run.with_context(|| trial.to_string())?);
+
+            // The user has asked for this one fault, so a run that never meets it must not pass as a success.
             if outcome.verdict == Verdict::Unused && options.seed.is_some() {
                 bail!("the operator made no request that the seed {trial} matches");
             }
             report.borrow_mut().add(outcome)?;
         }
         Ok(())
-    };
-    try_join_all(testbeds.iter().map(work)).await?;
+    });
+    try_join_all(jobs).await?;
+
     ensure!(report.borrow().has_tried_any(), "no fault was tried, because the runs without one have used up --budget");
     report::print_unfinished_statuses(&baseline)
+}
+
+/// The trials that the options select, in the order in which to run them.
+fn select_trials(baseline: &Baseline, options: &Options) -> Vec<Trial> {
+    let mut trials = match &options.seed {
+        Some(seed) => vec![seed.clone()],
+        None => plan::trials(&baseline.requests, &baseline.test_requests),
+    };
+
+    if !options.only.is_empty() {
+        trials.retain(|trial| options.only.contains(&trial.class()));
+    }
+    // An operator that this command has not started cannot be restarted.
+    if options.operator.is_none() {
+        trials.retain(|trial| !trial.class().restarts_operator());
+    }
+    trials
 }

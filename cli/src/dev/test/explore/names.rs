@@ -19,25 +19,41 @@ struct Common {
 }
 
 impl Names {
+    /// Compares the final objects of two runs. A name that only one of them has is random.
     pub(super) fn learn(first: &[Value], second: &[Value]) -> Self {
-        let kinds = BTreeSet::from_iter(first.iter().chain(second).map(meta::kind));
-        let learn = |kind: &str| {
-            let runs = [first, second].map(|run| Vec::from_iter(run.iter().filter(|it| meta::kind(it) == kind)));
+        let mut by_kind = BTreeMap::new();
+        for kind in BTreeSet::from_iter(first.iter().chain(second).map(meta::kind)) {
+            let mut runs =
+                [first, second].map(|run| Vec::from_iter(run.iter().filter(|object| meta::kind(object) == kind)));
+
+            // Set aside the objects whose names both runs have.
             let names = common(&runs, |object| vec![chosen_name(object).to_owned()]);
-            let runs = runs.map(|run| Vec::from_iter(run.into_iter().filter(|it| !names.contains(chosen_name(it)))));
-            let learned = Common { prefixes: common(&runs, prefixes), labels: common(&runs, labels), names };
-            runs.iter().any(|run| !run.is_empty()).then(|| (kind.to_owned(), learned))
-        };
-        Self(kinds.into_iter().filter_map(learn).collect())
+            for run in &mut runs {
+                run.retain(|object| !names.contains(chosen_name(object)));
+            }
+
+            // What the remaining objects of both runs have in common identifies them in later runs.
+            if runs.iter().any(|run| !run.is_empty()) {
+                let known = Common { names, prefixes: common(&runs, prefixes), labels: common(&runs, labels) };
+                by_kind.insert(kind.to_owned(), known);
+            }
+        }
+        Self(by_kind)
     }
 
     /// The pattern that stands for an object's name, if that is random.
     pub(super) fn alias(&self, object: &Value) -> Option<String> {
-        let prefix = match self.of_random(object) {
-            Some(known) => prefixes(object).into_iter().rfind(|it| known.prefixes.contains(it)).unwrap_or_default(),
-            None => Some(meta::generate_name(object)).filter(|prefix| !prefix.is_empty())?.to_owned(),
-        };
-        Some(format!("{prefix}*"))
+        // The operator has chosen the name. Its stable part is the longest prefix that both runs have had, if any.
+        if let Some(known) = self.of_random(object) {
+            let prefix = prefixes(object).into_iter().rfind(|prefix| known.prefixes.contains(prefix));
+            return Some(format!("{}*", prefix.unwrap_or_default()));
+        }
+
+        // The API server has added a random suffix, or else the name is stable.
+        match meta::generate_name(object) {
+            "" => None,
+            prefix => Some(format!("{prefix}*")),
+        }
     }
 
     /// What tells an object with a random name from others with the same alias: its owner, and its stable labels.
@@ -49,20 +65,27 @@ impl Names {
         if traits.is_empty() { traits } else { format!(" ({traits})") }
     }
 
+    /// What both runs agree on for the object's kind, if the object has none of the names that they agree on.
     fn of_random(&self, object: &Value) -> Option<&Common> {
         self.0.get(meta::kind(object)).filter(|known| !known.names.contains(chosen_name(object)))
     }
 }
 
+/// The facts that are true of some object in each of the two runs.
 fn common(runs: &[Vec<&Value>; 2], facts: impl Fn(&Value) -> Vec<String>) -> BTreeSet<String> {
     let [first, second] = runs.each_ref().map(|run| BTreeSet::from_iter(run.iter().flat_map(|object| facts(object))));
     &first & &second
 }
 
+/// The part of an object's name that its creator has chosen.
 fn chosen_name(object: &Value) -> &str {
-    Some(meta::generate_name(object)).filter(|prefix| !prefix.is_empty()).unwrap_or(meta::name(object))
+    match meta::generate_name(object) {
+        "" => meta::name(object),
+        prefix => prefix,
+    }
 }
 
+/// Each start of an object's name that ends with a dash, shortest first.
 fn prefixes(object: &Value) -> Vec<String> {
     let name = meta::name(object);
     name.match_indices('-').map(|(at, _)| name[..=at].to_owned()).collect()

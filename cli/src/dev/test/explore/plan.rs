@@ -6,44 +6,83 @@ use trireme_testing::fault::Request;
 
 use super::trial::{self, Trial, main_resource};
 
-/// The trials for an operator and a test that have made these requests. Each kind of write comes once before any comes
-/// again, and writes that changed nothing come last, so that a short budget is spent well.
+/// A trial's place in the plan, which is ordered by these fields. The more promising trials come first, so that a short
+/// budget is spent well.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Whether the trial's write has changed nothing in the run without a fault.
+    is_idle: bool,
+    /// The number of earlier writes of the same kind, so that each kind comes once before any comes again.
+    repetition: usize,
+}
+
+/// Chooses the trials for an operator and a test that have made these requests without a fault, most promising first.
 pub(super) fn trials(operator: &[Request], test: &[Request]) -> Vec<Trial> {
-    let mut repetitions = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();
+
+    // Each of the operator's writes is disturbed in every way that applies to it.
+    let mut repetitions = BTreeMap::<_, usize>::new();
     for (write, request) in trial::distinct_writes(operator) {
-        let is_idle = request.revision.is_none();
+        let is_idle = !trial::has_effect(request);
         let repetition = repetitions.entry((&request.verb, &request.resource, is_idle)).or_default();
-        // A crash after a write without effect is the same as one after the write before it.
-        let crash = (!is_idle).then(|| Trial::Crash(write.clone()));
-        let conflict = request.can_conflict.then(|| Trial::Conflict(write.clone()));
-        let all = crash.into_iter().chain([Trial::Fail(write.clone()), Trial::CommitThenFail(write)]).chain(conflict);
-        ranked.extend(all.map(|trial| ((is_idle, *repetition), trial)));
+        let rank = Rank { is_idle, repetition: *repetition };
         *repetition += 1;
+
+        // A crash after a write without effect is the same as one after the write before it.
+        if !is_idle {
+            ranked.push((rank, Trial::Crash(write.clone())));
+        }
+        ranked.push((rank, Trial::Fail(write.clone())));
+        ranked.push((rank, Trial::CommitThenFail(write.clone())));
+        if request.can_conflict {
+            ranked.push((rank, Trial::Conflict(write)));
+        }
     }
-    ranked.extend(views(operator, test).into_iter().chain(lags(operator)).map(|trial| ((false, 0), trial)));
-    let changes =
-        |resource: &str| operator.iter().any(|it| it.revision.is_some() && main_resource(&it.resource) == resource);
-    // A race with the operator's own writes is sought first, so that no other fault is blamed for it.
-    let seeks_race = |trial: &Trial| matches!(trial, Trial::HoldEvents(resource) if changes(resource));
-    ranked.sort_by_key(|(rank, trial)| (!seeks_race(trial), *rank));
+
+    // The trials that disturb what the operator sees rank with the first write of each kind.
+    for trial in views(operator, test).into_iter().chain(lags(operator)) {
+        ranked.push((Rank::default(), trial));
+    }
+
+    // A race with the operator's own writes is sought before all else, so that no other fault is blamed for it.
+    ranked.sort_by_key(|(rank, trial)| (!seeks_race(trial, operator), *rank));
     ranked.into_iter().map(|(_, trial)| trial).collect()
+}
+
+/// Whether a trial delays the operator's view of a resource that the operator itself changes.
+fn seeks_race(trial: &Trial, operator: &[Request]) -> bool {
+    let Trial::HoldEvents(resource) = trial else { return false };
+    operator.iter().any(|request| trial::has_effect(request) && main_resource(&request.resource) == resource)
 }
 
 /// The trials that change what the operator sees of the test's writes.
 fn views(operator: &[Request], test: &[Request]) -> Vec<Trial> {
-    let watched = BTreeSet::from_iter(operator.iter().filter(|it| it.verb == "watch").map(|it| it.resource.as_str()));
+    let watches = operator.iter().filter(|request| request.verb == "watch");
+    let watched = BTreeSet::from_iter(watches.map(|watch| watch.resource.as_str()));
+
     let mut trials = Vec::new();
-    for (write, request) in trial::writes(test).into_iter().filter(|(_, request)| request.revision.is_some()) {
+    for (write, request) in trial::writes(test) {
+        if !trial::has_effect(request) {
+            continue; // There is nothing to see.
+        }
         let is_watched = watched.contains(write.main_resource());
         let is_superseded = write.is_superseded(test);
-        trials.extend(is_watched.then(|| Trial::StaleView { write: write.clone(), is_after: false }));
-        // No later view shows the object while its finalizers hold it.
+
+        // The operator restarts onto a view from just before the write.
+        if is_watched {
+            trials.push(Trial::StaleView { write: write.clone(), is_after: false });
+        }
+
+        // Only the view just after a delete shows the object while its finalizers hold it, if the test later replaces it.
         if is_watched && is_superseded && request.verb == "delete" {
             trials.push(Trial::StaleView { write: write.clone(), is_after: true });
         }
-        // The watches of an operator that runs already were opened before the recording.
-        trials.extend(((is_watched || watched.is_empty()) && is_superseded).then_some(Trial::MissedState(write)));
+
+        // A write can be missed only if a later one hides it. If no watch was recorded, the operator was running
+        // already and had opened its watches before, so it may watch any resource.
+        if is_superseded && (is_watched || watched.is_empty()) {
+            trials.push(Trial::MissedState(write));
+        }
     }
     trials
 }
@@ -52,16 +91,20 @@ fn views(operator: &[Request], test: &[Request]) -> Vec<Trial> {
 fn lags(operator: &[Request]) -> Vec<Trial> {
     let mut trials = Vec::new();
     for request in operator {
-        let trial = match request.is_for_lease() {
-            true if request.is_write() && !request.name.is_empty() => {
-                Trial::TakeLease { namespace: request.namespace.clone(), name: request.name.clone() }
+        let trial = if request.is_for_lease() {
+            if !request.is_write() || request.name.is_empty() {
+                continue;
             }
-            false if trial::is_work(request) || request.verb == "watch" => {
-                Trial::HoldEvents(main_resource(&request.resource).to_owned())
-            }
-            _ => continue,
+            Trial::TakeLease { namespace: request.namespace.clone(), name: request.name.clone() }
+        } else if trial::is_work(request) || request.verb == "watch" {
+            Trial::HoldEvents(main_resource(&request.resource).to_owned())
+        } else {
+            continue;
         };
-        trials.extend((!trials.contains(&trial)).then_some(trial));
+
+        if !trials.contains(&trial) {
+            trials.push(trial);
+        }
     }
     trials
 }

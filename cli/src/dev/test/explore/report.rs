@@ -16,7 +16,8 @@ use trireme_testing::fault::Request;
 
 use super::{
     Options,
-    runner::{Baseline, Run},
+    baseline::Baseline,
+    runner::Run,
     trial::{self, Trial},
 };
 use crate::{
@@ -61,14 +62,58 @@ pub(super) struct Outcome {
 pub(super) struct Report {
     /// In the order of the plan.
     outcomes: Vec<Outcome>,
-    json: Option<(PathBuf, File)>,
-    junit: Option<(PathBuf, File)>,
+    json: Option<ReportFile>,
+    junit: Option<ReportFile>,
     jobs: u8,
     started: Instant,
     last_progress: Option<Instant>,
 }
 
+/// A file that the user has named for a report.
+struct ReportFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl ReportFile {
+    fn create(path: &Path) -> anyhow::Result<Self> {
+        let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(Self { path: path.to_owned(), file })
+    }
+
+    fn write(&self, text: &str) -> anyhow::Result<()> {
+        (&self.file).write_all(text.as_bytes()).with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
 impl Verdict {
+    fn of(run: &Run) -> Self {
+        let ending = &run.ending;
+        if !run.failures.is_empty() {
+            return Self::Differs;
+        }
+
+        // A wrong state is the fault's doing, unless timing alone leads to it or the operator had not finished.
+        if !ending.differences.is_empty() {
+            return if ending.race.is_some() {
+                Self::Race
+            } else if ending.is_changing {
+                Self::Unfinished
+            } else {
+                Self::Differs
+            };
+        }
+
+        // The right state proves something only if the operator has met the fault.
+        if !run.was_injected {
+            Self::Unused
+        } else if ending.delay.is_some() {
+            Self::Slow
+        } else {
+            Self::Ok
+        }
+    }
+
     fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
@@ -79,56 +124,83 @@ impl Verdict {
 }
 
 impl Outcome {
+    /// Turns a finished run into its verdict, and the lines that explain that to the user.
     pub(super) fn new(trial: &Trial, run: Run) -> Self {
-        let Run { was_injected, failures: mut problems, ending, requests: mut writes, duration } = run;
-        let verdict = match ending.differences.is_empty() {
-            _ if !problems.is_empty() => Verdict::Differs,
-            false if ending.race.is_some() => Verdict::Race,
-            false if ending.is_changing => Verdict::Unfinished,
-            false => Verdict::Differs,
-            true if !was_injected => Verdict::Unused,
-            true if ending.delay.is_some() => Verdict::Slow,
-            true => Verdict::Ok,
-        };
-        let notes = [
-            ending.race.map(|race| format!("timing alone leads to this state, as {race} has shown")),
-            ending.is_changing.then(|| "not finished: these were still changing; raise --confirm".to_owned()),
-            (verdict.is_failure() && !was_injected)
-                .then(|| "the fault was not injected, so the run differs by itself".to_owned()),
-            ending
-                .delay
-                .filter(|_| verdict == Verdict::Slow)
-                .map(|it| format!("the operator recovered after {}", whole_seconds(it))),
-        ];
-        problems.extend(notes.into_iter().flatten().chain(ending.differences));
-        problems
-            .extend(ending.dismissed.iter().map(|it| format!("ignored, because it varies without a fault too: {it}")));
-        writes.retain(|it| verdict.is_failure() && (trial::is_work(it) || !it.fault.is_empty()));
+        let verdict = Verdict::of(&run);
+        let Run { was_injected, failures, ending, requests, duration } = run;
+
+        // The failures and the notes on the verdict come first, because only the first problems are printed.
+        let mut problems = failures;
+        if let Some(race) = ending.race {
+            problems.push(format!("timing alone leads to this state, as {race} has shown"));
+        }
+        if ending.is_changing {
+            problems.push("not finished: these were still changing; raise --confirm".to_owned());
+        }
+        if verdict.is_failure() && !was_injected {
+            problems.push("the fault was not injected, so the run differs by itself".to_owned());
+        }
+        if let (Verdict::Slow, Some(delay)) = (verdict, ending.delay) {
+            problems.push(format!("the operator recovered after {}", whole_seconds(delay)));
+        }
+
+        problems.extend(ending.differences);
+        for difference in ending.dismissed {
+            problems.push(format!("ignored, because it varies without a fault too: {difference}"));
+        }
+
+        // The user needs the operator's writes, and any other request that met the fault, only to debug a failure.
+        let mut writes = Vec::new();
+        if verdict.is_failure() {
+            writes
+                .extend(requests.into_iter().filter(|request| trial::is_work(request) || trial::is_injected(request)));
+        }
+
         Self { seed: trial.to_string(), verdict, seconds: duration.as_secs_f64(), problems, writes }
     }
 
+    /// The lines that are printed below the verdict.
     fn details(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.problems.iter().take(MAX_PROBLEMS).map(|problem| format!("  {problem}")));
-        lines.extend(self.problems.len().checked_sub(MAX_PROBLEMS + 1).map(|more| format!("  and {} more", more + 1)));
+        if self.problems.len() > MAX_PROBLEMS {
+            lines.push(format!("  and {} more", self.problems.len() - MAX_PROBLEMS));
+        }
+
         if self.verdict.is_failure() {
             lines.push("  The operator's writes, with their status codes and trace IDs:".to_owned());
-            let has_effect =
-                |write: &&Request| write.revision.is_some() || write.code >= 300 || !write.fault.is_empty();
-            let writes = Vec::from_iter(self.writes.iter().filter(has_effect));
-            let injected = writes.iter().position(|write| !write.fault.is_empty()).unwrap_or(writes.len());
-            let start = injected.saturating_sub(MAX_WRITES / 2).min(writes.len().saturating_sub(MAX_WRITES));
-            let shown = &writes[start..writes.len().min(start + MAX_WRITES)];
-            for write in shown {
-                let mark = if write.fault.is_empty() { "" } else { "  (injected)" };
-                lines.push(
-                    format!("    {} {}  {}{mark}", write.code, describe(write), write.trace).trim_end().to_owned(),
-                );
-            }
-            let others = self.writes.len() - shown.len();
-            lines.extend((others > 0).then(|| format!("    and {others} others, which --json lists")));
+            lines.extend(self.write_lines());
         }
+
         if self.verdict.is_failure() || self.verdict == Verdict::Race {
             lines.push(format!("  To repeat this run, add: --seed {}", self.seed));
+        }
+        lines
+    }
+
+    /// One line for each of the operator's writes that can help to explain a failure, up to [`MAX_WRITES`].
+    fn write_lines(&self) -> Vec<String> {
+        // A write that has succeeded without changing anything explains nothing, unless it has met the fault.
+        let relevant = Vec::from_iter(
+            self.writes
+                .iter()
+                .filter(|write| trial::has_effect(write) || write.code >= 300 || trial::is_injected(write)),
+        );
+
+        // Show those around the first one that has met the fault, or the last ones if none has.
+        let injected = relevant.iter().position(|write| trial::is_injected(write)).unwrap_or(relevant.len());
+        let latest_start = relevant.len().saturating_sub(MAX_WRITES);
+        let start = injected.saturating_sub(MAX_WRITES / 2).min(latest_start);
+
+        let mut lines = Vec::new();
+        for write in relevant.iter().skip(start).take(MAX_WRITES) {
+            let mark = if trial::is_injected(write) { "  (injected)" } else { "" };
+            let line = format!("    {} {}  {}{mark}", write.code, describe(write), write.trace);
+            lines.push(line.trim_end().to_owned());
+        }
+
+        let left_out = self.writes.len() - lines.len();
+        if left_out > 0 {
+            lines.push(format!("    and {left_out} others, which --json lists"));
         }
         lines
     }
@@ -150,11 +222,8 @@ impl Outcome {
 impl Report {
     /// Creates the files at once, so that a wrong path costs no run.
     pub(super) fn new(options: &Options) -> anyhow::Result<Self> {
-        let create = |path: &Path| {
-            let file = File::create(path).with_context(|| format!("cannot write {}", path.display()));
-            file.map(|file| (path.to_owned(), file))
-        };
-        let [json, junit] = [&options.json, &options.junit].map(|path| path.as_deref().map(create).transpose());
+        let json = options.json.as_deref().map(ReportFile::create).transpose();
+        let junit = options.junit.as_deref().map(ReportFile::create).transpose();
         Ok(Self {
             outcomes: Vec::new(),
             json: json?,
@@ -165,26 +234,35 @@ impl Report {
         })
     }
 
+    /// Records the planned trials, all as skipped until they have run, and prints what the baseline has shown.
     pub(super) fn begin(&mut self, baseline: &Baseline, trials: &[Trial]) -> anyhow::Result<()> {
         self.started = Instant::now();
         self.outcomes = trials.iter().map(|trial| Outcome { seed: trial.to_string(), ..Outcome::default() }).collect();
+
         let writes = count(trial::writes(&baseline.requests).len(), "write");
         print(&format!("Without a fault, the operator makes {writes}. Trying {}.", count(trials.len(), "fault")))?;
         if !baseline.is_finished {
             print("It had not finished: its objects were still changing after --recovery and --confirm.")?;
         }
-        match baseline.expected.borrow().unstable_objects().join(", ") {
-            names if names.is_empty() => Ok(()),
-            names => print(&format!("These objects differ even without a fault, and are ignored: {names}")),
+
+        let unstable = baseline.expected.borrow().unstable_objects().join(", ");
+        if !unstable.is_empty() {
+            print(&format!("These objects differ even without a fault, and are ignored: {unstable}"))?;
         }
+        Ok(())
     }
 
+    /// Prints and records the outcome of a run. From time to time it also estimates how long the others will take.
     pub(super) fn add(&mut self, outcome: Outcome) -> anyhow::Result<()> {
         print(&format!("{:<8} {}", outcome.verdict.name(), outcome.seed))?;
-        outcome.details().iter().try_for_each(|line| print(line))?;
+        for line in outcome.details() {
+            print(&line)?;
+        }
+
         if let Some(planned) = self.outcomes.iter_mut().find(|planned| planned.seed == outcome.seed) {
             *planned = outcome;
         }
+
         let remaining = self.count(|verdict| verdict == Verdict::Skipped);
         if remaining > 0 && self.last_progress.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             self.last_progress = Some(Instant::now());
@@ -219,28 +297,36 @@ impl Report {
         self.count(|verdict| verdict != Verdict::Skipped) > 0
     }
 
-    /// `error` is what has ended the command early.
+    /// Writes the reports that the user has requested. `error` is what has ended the command early.
     pub(super) fn write_files(&self, error: Option<&anyhow::Error>) -> anyhow::Result<()> {
         let error = error.map(|error| format!("{error:#}"));
-        let error_case = |error: &String| {
-            format!("  <testcase classname=\"explore\" name=\"explore\"><error>{}</error></testcase>\n", escape(error))
-        };
-        let errors = error.iter().count();
-        let junit = format!(
+
+        if let Some(file) = &self.json {
+            file.write(&format!("{:#}\n", json!({"runs": self.outcomes, "error": error})))?;
+        }
+        if let Some(file) = &self.junit {
+            file.write(&self.junit_xml(error.as_deref()))?;
+        }
+        Ok(())
+    }
+
+    /// A test suite with a case for each trial, and one more for an error that has ended the command early.
+    fn junit_xml(&self, error: Option<&str>) -> String {
+        let mut cases = String::from_iter(self.outcomes.iter().map(Outcome::test_case));
+        if let Some(error) = error {
+            let error = escape(error);
+            cases += &format!("  <testcase classname=\"explore\" name=\"explore\"><error>{error}</error></testcase>\n");
+        }
+
+        let errors = usize::from(error.is_some());
+        format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
              <testsuite name=\"trireme test explore\" tests=\"{}\" failures=\"{}\" errors=\"{errors}\" skipped=\"{}\">\n\
-             {}</testsuite>\n",
+             {cases}</testsuite>\n",
             self.outcomes.len() + errors,
             self.count(Verdict::is_failure),
             self.count(|verdict| matches!(verdict, Verdict::Unused | Verdict::Skipped)),
-            String::from_iter(self.outcomes.iter().map(Outcome::test_case).chain(error.iter().map(error_case))),
-        );
-        let json = format!("{:#}\n", json!({"runs": self.outcomes, "error": error}));
-        for (target, text) in [(&self.json, json), (&self.junit, junit)] {
-            let Some((path, file)) = target else { continue };
-            (&*file).write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(())
+        )
     }
 
     fn count(&self, condition: impl Fn(Verdict) -> bool) -> usize {

@@ -8,7 +8,7 @@ use std::{
 
 use regex::Regex;
 use serde_json::Value;
-use trireme_machinery::{meta, tree};
+use trireme_machinery::{infallible, meta, tree};
 use trireme_testing::fault::LEADER_ANNOTATION;
 
 use super::names::Names;
@@ -35,12 +35,11 @@ const SHOWN: usize = 80;
 const CONTEXT: usize = 20;
 
 /// UIDs, times, IPv4 addresses and the names of token volumes.
-static VOLATILE: LazyLock<Option<Regex>> = LazyLock::new(|| {
+static VOLATILE: LazyLock<Regex> = LazyLock::new(|| {
     let uid = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}";
-    Regex::new(&format!(
+    infallible::regex(&format!(
         r"{uid}|\d{{4}}-\d\d-\d\dT[\d:.]+(Z|[-+][\d:]+)?|\b\d+\.\d+\.\d+\.\d+\b|kube-api-access-\w{{5}}"
     ))
-    .ok()
 });
 
 /// The objects by kind and name. Those with random names share an entry if nothing else tells them apart.
@@ -64,18 +63,62 @@ type Fields = BTreeMap<String, Vec<String>>;
 #[derive(Default)]
 struct Aliases(BTreeMap<String, String>);
 
+/// Where two states differ.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    /// The key of a group of objects, such as `ConfigMap default/web`.
+    object: String,
+    /// A path such as `status.conditions[Ready].reason`, or `None` for the objects as a whole.
+    field: Option<String>,
+}
+
+struct Difference {
+    place: Place,
+    /// For the user. It never has the value of a Secret.
+    description: String,
+}
+
+impl Place {
+    fn whole(object: &str) -> Self {
+        Self { object: object.to_owned(), field: None }
+    }
+
+    fn is_in_status(&self) -> bool {
+        self.field.as_ref().is_some_and(|field| field.starts_with("status."))
+    }
+
+    /// The list that the field is in, or else its map. A field at the top is in the object itself.
+    fn parent(&self) -> Self {
+        let field = self.field.as_ref().and_then(|field| {
+            let end = field.rfind('[').or(field.rfind('.'))?;
+            Some(field[..end].to_owned())
+        });
+        Self { object: self.object.clone(), field }
+    }
+}
+
 impl State {
     pub(super) fn of(objects: &[Value]) -> Self {
         Self::new(objects, &Names::default())
     }
 
+    /// Groups a cluster's objects under keys that are the same in every run. `names` knows which names are random.
     fn new(objects: &[Value], names: &Names) -> Self {
-        let aliased = objects.iter().filter(|object| !IGNORED_KINDS.contains(&meta::kind(object)));
-        let aliases = Aliases(aliased.filter_map(|it| Some((meta::name(it).to_owned(), names.alias(it)?))).collect());
+        // Each random name gets an alias, such as `web-*`, which replaces it wherever it appears.
+        let mut aliases = Aliases::default();
+        for object in objects.iter().filter(|object| !IGNORED_KINDS.contains(&meta::kind(object))) {
+            if let Some(alias) = names.alias(object) {
+                aliases.0.insert(meta::name(object).to_owned(), alias);
+            }
+        }
+
+        // Objects with the same alias are told apart by their owner and their stable labels, or else share a group.
         let mut groups = BTreeMap::<String, Group>::new();
         for object in objects.iter().filter(|object| is_compared(object)) {
-            let [namespace, name, traits] =
-                [meta::namespace(object), meta::name(object), &names.traits(object)].map(|it| aliases.normalize(it));
+            let namespace = aliases.normalize(meta::namespace(object));
+            let name = aliases.normalize(meta::name(object));
+            let traits = aliases.normalize(&names.traits(object));
+
             let path = format!("{namespace}/{name}");
             let key = format!("{} {}{traits}", meta::kind(object), path.trim_start_matches('/'));
             groups.entry(key).or_default().objects.push(without_identity(object));
@@ -96,8 +139,10 @@ impl State {
         })
     }
 
-    fn has(&self, (object, field): &(String, String)) -> bool {
-        self.groups.get(object).is_some_and(|group| self.fields(group).contains_key(field))
+    /// Whether this state has a value for the place's field.
+    fn has(&self, place: &Place) -> bool {
+        let (Some(group), Some(field)) = (self.groups.get(&place.object), &place.field) else { return false };
+        self.fields(group).contains_key(field)
     }
 }
 
@@ -110,14 +155,26 @@ impl PartialEq for State {
 impl Aliases {
     /// Replaces the random names and the [`VOLATILE`] parts of a text.
     fn normalize(&self, text: &str) -> String {
-        let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '-';
-        let words = text.split_inclusive(is_separator).map(|word| {
-            let name = word.trim_end_matches(is_separator);
-            self.0.get(name).map_or_else(|| word.to_owned(), |alias| format!("{alias}{}", &word[name.len()..]))
-        });
-        let text = self.0.get(text).cloned().unwrap_or_else(|| words.collect());
-        VOLATILE.as_ref().map_or(text.clone(), |volatile| volatile.replace_all(&text, "*").into_owned())
+        // A name with a dot is more than one word, and is recognized only as a whole text.
+        let aliased = match self.0.get(text) {
+            Some(alias) => alias.clone(),
+            None => text.split_inclusive(is_separator).map(|word| self.alias_word(word)).collect(),
+        };
+        VOLATILE.replace_all(&aliased, "*").into_owned()
     }
+
+    /// Replaces a word if it is a random name, and keeps the separator that it ends with.
+    fn alias_word(&self, word: &str) -> String {
+        let name = word.trim_end_matches(is_separator);
+        match self.0.get(name) {
+            Some(alias) => format!("{alias}{}", &word[name.len()..]),
+            None => word.to_owned(),
+        }
+    }
+}
+
+fn is_separator(c: char) -> bool {
+    !c.is_ascii_alphanumeric() && c != '-'
 }
 
 /// A copy without the metadata in which two forks differ even if neither has changed the object.
@@ -129,6 +186,7 @@ fn without_identity(object: &Value) -> Value {
     copy
 }
 
+/// Whether an object belongs to the state that a run has reached, and not only to the history of how it got there.
 fn is_compared(object: &Value) -> bool {
     let is_history = match meta::kind(object) {
         "ReplicaSet" => object["spec"]["replicas"] == 0 && meta::controller(object).is_some(),
@@ -139,26 +197,30 @@ fn is_compared(object: &Value) -> bool {
     !is_history && meta::annotation(object, LEADER_ANNOTATION).is_none()
 }
 
-/// Lists are unordered, since most of an operator's are.
+/// Calls `visit` with the path and the text of each value below `path` that two runs should agree on.
+///
+/// A path has no list indexes, because the order of most of an operator's lists means nothing.
 fn flatten(path: &str, value: &Value, visit: &mut impl FnMut(&str, &str)) {
-    let quotes_error =
-        |value: &Value| value.as_str().is_some_and(|text| PASSING_ERRORS.iter().any(|it| text.contains(it)));
+    // An operator may note the injected error in its status, in a field or as an item of a list. That is no bug.
     let is_list_item = path.ends_with(']');
     if path.starts_with("status.") && (quotes_error(value) || is_list_item && quotes_error(&value["message"])) {
         return;
     }
+
     match value {
         Value::Object(fields) => {
-            let fields = fields.iter().filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str()));
-            fields.for_each(|(name, value)| flatten(format!("{path}.{name}").trim_start_matches('.'), value, visit));
+            for (name, value) in fields.iter().filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str())) {
+                flatten(format!("{path}.{name}").trim_start_matches('.'), value, visit);
+            }
         }
         Value::Array(items) => {
-            // Some operators append to their conditions, so only the last of each type counts.
-            let is_history = |at: usize| {
-                path == "status.conditions" && items[at + 1..].iter().any(|it| it["type"] == items[at]["type"])
-            };
-            for (_, item) in items.iter().enumerate().filter(|(at, _)| !is_history(*at)) {
-                // Conditions and containers are told apart by these.
+            for (at, item) in items.iter().enumerate() {
+                // Some operators append to their conditions, so only the last of each type counts.
+                if path == "status.conditions" && items[at + 1..].iter().any(|later| later["type"] == item["type"]) {
+                    continue;
+                }
+
+                // Conditions are told apart by their type, and containers by their name. Other items share one path.
                 let key = item["type"].as_str().or(item["name"].as_str()).unwrap_or_default();
                 flatten(&format!("{path}[{key}]"), item, visit);
             }
@@ -168,14 +230,19 @@ fn flatten(path: &str, value: &Value, visit: &mut impl FnMut(&str, &str)) {
     }
 }
 
+/// Whether a value is a text that quotes one of the [`PASSING_ERRORS`].
+fn quotes_error(value: &Value) -> bool {
+    value.as_str().is_some_and(|text| PASSING_ERRORS.iter().any(|error| text.contains(error)))
+}
+
 /// The state of a run without a fault, and what differs between two such runs.
 pub(super) struct Expected {
     names: Names,
     state: State,
-    /// Each with its field, or with an empty one for the whole object.
-    unstable: BTreeSet<(String, String)>,
-    /// The maps and lists whose keys are random, each with its object.
-    random_keys: BTreeSet<(String, String)>,
+    /// The places that have differed without a fault.
+    unstable: BTreeSet<Place>,
+    /// The maps and lists whose keys are random.
+    random_keys: BTreeSet<Place>,
     /// The objects whose status has had different sets of fields.
     partial_statuses: BTreeSet<String>,
     /// Whether the operator goes on writing after `--recovery` without a fault.
@@ -198,76 +265,104 @@ impl Expected {
         expected
     }
 
-    /// Ignores from now on what differs in this further run without a fault.
+    /// Compares the final objects of a further run without a fault, and ignores from now on whatever differs.
     pub(super) fn learn(&mut self, objects: &[Value]) {
         let other = State::new(objects, &self.names);
-        for (place, _) in compare(&self.state, &other) {
-            if place.1.starts_with("status.") && self.state.has(&place) != other.has(&place) {
-                self.partial_statuses.insert(place.0.clone());
+
+        for Difference { place, .. } in compare(&self.state, &other) {
+            // A status field that only one of the runs has may mean that the operator had not finished that status.
+            if place.is_in_status() && self.state.has(&place) != other.has(&place) {
+                self.partial_statuses.insert(place.object.clone());
             }
-            if !place.1.is_empty() && !self.state.has(&place) {
-                self.random_keys.insert(parent(&place));
+
+            // A field that the first run lacks may have a random key, so later runs may have yet others beside it.
+            if place.field.is_some() && !self.state.has(&place) {
+                self.random_keys.insert(place.parent());
             }
+
             self.unstable.insert(place);
         }
     }
 
+    /// The objects that are ignored as a whole, because their number varies without a fault.
     pub(super) fn unstable_objects(&self) -> Vec<&str> {
-        self.unstable.iter().filter(|(_, field)| field.is_empty()).map(|(object, _)| object.as_str()).collect()
+        self.unstable.iter().filter(|place| place.field.is_none()).map(|place| place.object.as_str()).collect()
     }
 
     /// The objects whose whole status is ignored. If an operator keeps reconciling and still leaves fields out in some
     /// runs, the status only shows how far it had come, and no number of runs would show all of its variants.
     pub(super) fn unfinished_statuses(&self) -> impl Iterator<Item = &str> {
-        self.partial_statuses.iter().filter(|_| self.keeps_writing).map(String::as_str)
+        let ignored = if self.keeps_writing { Some(&self.partial_statuses) } else { None };
+        ignored.into_iter().flatten().map(String::as_str)
     }
 
+    /// Describes how a run's objects differ from the expected ones, most telling first.
     pub(super) fn differences(&self, objects: &[Value]) -> Vec<String> {
-        let is_stable = |place: &(String, String)| {
-            let has_random_key =
-                !place.1.is_empty() && !self.state.has(place) && self.random_keys.contains(&parent(place));
-            let is_unfinished = place.1.starts_with("status.") && self.unfinished_statuses().any(|it| it == place.0);
-            !has_random_key
-                && !is_unfinished
-                && !self.unstable.contains(place)
-                && !self.unstable.contains(&(place.0.clone(), String::new()))
-        };
-        let mut all = compare(&self.state, &State::new(objects, &self.names));
-        // Whole objects come first, and those that only mirror Pods last.
-        all.sort_by_key(|((object, field), _)| (object.starts_with("Endpoint"), !field.is_empty()));
-        all.into_iter().filter(|(place, _)| is_stable(place)).map(|(_, text)| text).collect()
+        let mut differences = compare(&self.state, &State::new(objects, &self.names));
+        differences.retain(|difference| !self.is_ignored(&difference.place));
+
+        // Whole objects come before fields, and Endpoints and EndpointSlices, which only mirror Pods, come last.
+        differences
+            .sort_by_key(|Difference { place, .. }| (place.object.starts_with("Endpoint"), place.field.is_some()));
+        differences.into_iter().map(|difference| difference.description).collect()
+    }
+
+    /// Whether the runs without a fault have shown that a difference at this place is not the fault's doing.
+    fn is_ignored(&self, place: &Place) -> bool {
+        // This very field, or the number of these objects, has differed between them.
+        if self.unstable.contains(place) || self.unstable.contains(&Place::whole(&place.object)) {
+            return true;
+        }
+
+        // The field is a new entry in a map or a list that has had other keys in each run.
+        if place.field.is_some() && !self.state.has(place) && self.random_keys.contains(&place.parent()) {
+            return true;
+        }
+
+        // The operator never finishes this object's status.
+        place.is_in_status() && self.unfinished_statuses().any(|object| object == place.object)
     }
 }
 
-/// The list that a field is in, or else its map.
-fn parent((object, field): &(String, String)) -> (String, String) {
-    let end = field.rfind('[').or(field.rfind('.')).unwrap_or_default();
-    (object.clone(), field[..end].to_owned())
-}
-
-/// Each differing object and field, with a description. That never has the value of a Secret.
-fn compare(expected: &State, actual: &State) -> Vec<((String, String), String)> {
+/// Finds each group of objects and each field in which two states differ.
+fn compare(expected: &State, actual: &State) -> Vec<Difference> {
     let absent = Group::default();
     let mut differences = Vec::new();
+
     for name in BTreeSet::from_iter(expected.groups.keys().chain(actual.groups.keys())) {
-        let [wanted, found] = [expected, actual].map(|state| state.groups.get(name).unwrap_or(&absent));
+        let wanted = expected.groups.get(name).unwrap_or(&absent);
+        let found = actual.groups.get(name).unwrap_or(&absent);
+
+        // Most groups are identical, and need not be taken apart.
         if wanted.objects == found.objects {
             continue;
         }
+
+        // A missing or an extra object is one difference, and not one for each of its fields.
         if wanted.objects.len() != found.objects.len() {
-            let text = format!("{name}: {} instead of {}", found.objects.len(), wanted.objects.len());
-            differences.push(((name.clone(), String::new()), text));
+            let description = format!("{name}: {} instead of {}", found.objects.len(), wanted.objects.len());
+            differences.push(Difference { place: Place::whole(name), description });
             continue;
         }
-        let [wanted, found] = [expected.fields(wanted), actual.fields(found)];
-        for field in BTreeSet::from_iter(wanted.keys().chain(found.keys())) {
-            let [wanted, found] = [wanted, found].map(|fields| fields.get(field));
-            let text = match name.starts_with("Secret ") {
-                _ if wanted == found => continue,
-                true => format!("{name}: {field} differs"),
-                false => format!("{name}: {field} has {}", excerpts([found, wanted]).join(" instead of ")),
+
+        // The fields are compared without random names, times and addresses, so there may be no difference after all.
+        let wanted_fields = expected.fields(wanted);
+        let found_fields = actual.fields(found);
+        for field in BTreeSet::from_iter(wanted_fields.keys().chain(found_fields.keys())) {
+            let wanted = wanted_fields.get(field);
+            let found = found_fields.get(field);
+            if wanted == found {
+                continue;
+            }
+
+            // The description is printed, so it must not have a Secret's values.
+            let description = if name.starts_with("Secret ") {
+                format!("{name}: {field} differs")
+            } else {
+                format!("{name}: {field} has {}", excerpts([found, wanted]).join(" instead of "))
             };
-            differences.push(((name.clone(), field.clone()), text));
+            let place = Place { object: name.clone(), field: Some(field.clone()) };
+            differences.push(Difference { place, description });
         }
     }
     differences
@@ -275,13 +370,20 @@ fn compare(expected: &State, actual: &State) -> Vec<((String, String), String)> 
 
 /// The parts of two values around their first difference.
 fn excerpts(values: [Option<&Vec<String>>; 2]) -> [String; 2] {
-    let texts = values.map(|values| values.map_or("nothing".to_owned(), |it| it.join(", ").replace('\n', "\\n")));
+    let texts = values.map(|values| match values {
+        Some(values) => values.join(", ").replace('\n', "\\n"),
+        None => "nothing".to_owned(),
+    });
+
+    // Both start at the same character, which is the first unless the difference would then be out of sight.
     let common = texts[0].chars().zip(texts[1].chars()).take_while(|(a, b)| a == b).count();
     let start = if common < SHOWN - CONTEXT { 0 } else { common - CONTEXT };
+
     texts.map(|text| {
-        let ellipsis = |is_cut: bool| if is_cut { "…" } else { "" };
+        let before = if start > 0 { "…" } else { "" };
         let shown = String::from_iter(text.chars().skip(start).take(SHOWN));
-        format!("{}{shown}{}", ellipsis(start > 0), ellipsis(text.chars().count() > start + SHOWN))
+        let after = if text.chars().count() > start + SHOWN { "…" } else { "" };
+        format!("{before}{shown}{after}")
     })
 }
 

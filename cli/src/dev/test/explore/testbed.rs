@@ -9,9 +9,12 @@ use serde_json::{Value, json};
 use trireme_diagnosis::Outcome;
 use trireme_inspect::access::{Api, ConnectionFlags, Resources};
 use trireme_machinery::{meta, tree};
-use trireme_testing::{CHECKPOINTS, CLOCK_ADVANCES, FAULTS, PATH, RESETS, fault::Status};
+use trireme_testing::{
+    CHECKPOINTS, CLOCK_ADVANCES, FAULTS, PATH, RESETS,
+    fault::{Action, Status},
+};
 
-use super::{Options, identity::Identity};
+use super::{Options, fault::Fault, identity::Identity};
 use crate::{
     dev::{
         control_plane::{Components, server::Server},
@@ -23,6 +26,10 @@ use crate::{
 };
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The label that marks the Lease of a controller worker, and its value.
+const WORKER_LABEL: (&str, &str) = ("trireme.dev/claims", "trireme-controllers");
+/// The annotation of that Lease with the worker's controllers, as `LIST;PROTOCOL`.
+const CONTROLLERS_ANNOTATION: &str = "trireme.dev/doing";
 /// The entries for the controllers that are off unless further flags configure them.
 const UNCONFIGURED: [&str; 4] =
     ["-nodeipam", "-certificatesigningrequest-signing", "-root-ca-certificate-publisher", "-serviceaccount-token"];
@@ -64,48 +71,71 @@ impl Testbed {
         Self::open(objects::connect(&access(options)).await?, options).await
     }
 
-    /// The forks run the controllers and the simulated nodes that the cluster seems to have.
+    /// Starts one fork of the user's cluster for each job, so that runs can take place at the same time.
     pub(super) async fn on_forks(options: &Options) -> anyhow::Result<Vec<Self>> {
+        // Read the cluster's objects once. Operators run on the forks, so their time must not stand still.
         let mut gaps = Gaps::default();
         let mut source = sources::cluster(&access(options), "", &mut gaps).await?;
         source.frozen_at = None;
-        let has = |kind: &str| source.objects.iter().any(|object| meta::kind(object) == kind);
-        let has_webhooks = has("MutatingWebhookConfiguration") || has("ValidatingWebhookConfiguration");
-        let webhooks = has_webhooks.then(|| "with --jobs, the runs are on forks, which call no webhook".to_owned());
-        for warning in gaps.warnings().into_iter().chain(webhooks) {
+
+        // Tell the user how the forks will differ from the cluster.
+        let mut warnings = gaps.warnings();
+        let webhook_kinds = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
+        if webhook_kinds.iter().any(|kind| has_kind(&source.objects, kind)) {
+            warnings.push("with --jobs, the runs are on forks, which call no webhook".to_owned());
+        }
+        for warning in warnings {
             eprintln!("warning: {}", terminal::sanitize(&warning));
         }
+
+        // The forks run the controllers and the simulated nodes that the cluster seems to have. With controllers they
+        // get a clock, by which a run can wait until those have come to rest.
         let controllers = controllers(&source.objects);
-        let clock = controllers.is_some();
-        let components =
-            Components { controllers, faults: true, clock, adopts_nodes: has("Node"), ..Components::default() };
-        let start = async |job| {
+        let components = Components {
+            clock: controllers.is_some(),
+            controllers,
+            faults: true,
+            adopts_nodes: has_kind(&source.objects, "Node"),
+            ..Components::default()
+        };
+
+        let forks = (0..options.jobs).map(async |job| {
             let (server, api) = forking::start(source.clone(), &gaps, &components, |_| true, None).await?;
             let kubeconfig = Some(server.path("kubeconfig"));
             anyhow::Ok(Self { kubeconfig, job, fork: Some(server), ..Self::open(api, options).await? })
-        };
-        try_join_all((0..options.jobs).map(start)).await
+        });
+        try_join_all(forks).await
     }
 
+    /// Prepares a cluster for runs: creates the operator's user, and the checkpoint to which each run resets the cluster.
     async fn open(api: Api, options: &Options) -> anyhow::Result<Self> {
-        // Dry runs show what is enabled, before anything is created.
-        let probe = json!({"metadata": {"generateName": "explore-"}, "spec": {"action": "Record", "user": "none"}});
+        // Dry runs show what the API server has enabled, before anything is created. Faults are required, and the
+        // clock is optional.
+        let probe = json!({"metadata": {"generateName": "explore-"}, "spec": Fault::new(Action::Record).user("none")});
         objects::create(&api, FAULTS, probe, true).await?;
         let has_clock = objects::create(&api, CLOCK_ADVANCES, json!({"spec": {"duration": "1s"}}), true).await.is_ok();
+
+        // A Fault applies to one user. The test gets this command's kubeconfig, and so is the same user.
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let review = objects::post(&api, "/apis/authentication.k8s.io/v1/selfsubjectreviews", &review).await;
         let test_user = tree::text(&review.map_err(objects::error)?, &["status", "userInfo", "username"]).to_owned();
+
+        // The operator's ServiceAccount must be in the checkpoint, or the first reset would delete it.
         let identity = Identity::new(&api, options.operator_user.as_deref()).await?;
         let checkpoint = json!({"metadata": {"generateName": "explore-"}});
         let checkpoint = match objects::create(&api, CHECKPOINTS, checkpoint, false).await {
             Ok(checkpoint) => meta::name(&checkpoint).to_owned(),
-            Err(error) => return identity.remove(&api).await.and(Err(error)),
+            Err(error) => {
+                // There will be no testbed to close, so the account is removed here.
+                identity.remove(&api).await?;
+                return Err(error);
+            }
         };
-        let kubeconfig = options.kubeconfig.clone();
+
         Ok(Self {
             api,
             identity,
-            kubeconfig,
+            kubeconfig: options.kubeconfig.clone(),
             job: 0,
             test_user,
             has_clock,
@@ -118,35 +148,48 @@ impl Testbed {
     /// Leaves the cluster as it was found.
     pub(super) async fn close(self) -> anyhow::Result<()> {
         if self.fork.is_some() {
-            return Ok(());
+            return Ok(()); // The whole fork is discarded.
         }
+
+        // The account is removed even if the reset fails.
         let restore = async {
             self.reset().await?;
             objects::delete(&self.api, &format!("{PATH}/{CHECKPOINTS}/{}", self.checkpoint)).await
         };
-        restore.await.and(self.identity.remove(&self.api).await)
+        let restored = restore.await;
+        let removed = self.identity.remove(&self.api).await;
+        restored.and(removed)
     }
 
+    /// Removes what the previous run has left: its leader locks, its Faults and its changes to the objects.
     pub(super) async fn reset(&self) -> anyhow::Result<()> {
-        if self.identity.own.is_some() {
-            // A Reset leaves the Leases in kube-system.
+        // A Reset leaves the Leases in kube-system. An operator that this command has not started keeps its own.
+        if self.identity.account.is_some() {
             self.expire_locks().await?;
         }
+
         let slots = [Slot::Operator, Slot::Test, Slot::Restart, Slot::Pause, Slot::Fault, Slot::Extra];
         try_join_all(slots.map(|slot| self.remove_fault(slot))).await?;
-        objects::create(&self.api, RESETS, json!({"spec": {"checkpoint": self.checkpoint}}), false).await.map(drop)
+
+        objects::create(&self.api, RESETS, json!({"spec": {"checkpoint": self.checkpoint}}), false).await?;
+        Ok(())
     }
 
-    /// Saves the time that the next operator would wait for the leader locks of the one that was killed.
+    /// Deletes the leader locks of an operator that was killed, so that the next one need not wait for them to expire.
     pub(super) async fn expire_locks(&self) -> anyhow::Result<()> {
+        // Only a lock that the operator has created is certain to be its own.
         let requests = self.status(Slot::Operator).await?.requests;
-        for lock in requests.iter().filter(|it| it.leader_election && it.code == 201) {
+        for creation in requests.iter().filter(|request| request.leader_election && request.code == 201) {
             let resources = Resources::read(&self.api).await.map_err(objects::error)?;
-            let path = resources.by_name(&lock.resource).map(|resource| resource.path(&lock.namespace, &lock.name));
-            self.locks.borrow_mut().extend(path);
+            if let Some(resource) = resources.by_name(&creation.resource) {
+                self.locks.borrow_mut().insert(resource.path(&creation.namespace, &creation.name));
+            }
         }
+
+        // A copy, so that the cell is not borrowed during the requests.
         let locks = self.locks.borrow().clone();
-        try_join_all(locks.iter().map(|path| objects::delete(&self.api, path))).await.map(drop)
+        try_join_all(locks.iter().map(|path| objects::delete(&self.api, path))).await?;
+        Ok(())
     }
 
     /// All objects. A cluster with a clock is first brought to rest.
@@ -162,15 +205,16 @@ impl Testbed {
         Ok(all)
     }
 
-    pub(super) async fn create_fault(&self, slot: Slot, mut spec: Value) -> anyhow::Result<()> {
-        let is_for_test = matches!(slot, Slot::Test | Slot::Pause);
-        spec["user"] = json!(if is_for_test { &self.test_user } else { &self.identity.user });
-        if spec["times"] == 1 {
-            // The writes are numbered without these.
-            spec["skipLeaderElection"] = json!(true);
-        }
-        let fault = json!({"metadata": {"name": self.name(slot)}, "spec": spec});
-        objects::create(&self.api, FAULTS, fault, false).await.map(drop)
+    /// Creates a Fault for the user that the slot is about: the test's or the operator's.
+    pub(super) async fn create_fault(&self, slot: Slot, fault: Fault<'_>) -> anyhow::Result<()> {
+        let user = match slot {
+            Slot::Test | Slot::Pause => &self.test_user,
+            Slot::Operator | Slot::Restart | Slot::Fault | Slot::Extra => &self.identity.user,
+        };
+
+        let object = json!({"metadata": {"name": self.name(slot)}, "spec": fault.user(user)});
+        objects::create(&self.api, FAULTS, object, false).await?;
+        Ok(())
     }
 
     pub(super) async fn remove_fault(&self, slot: Slot) -> anyhow::Result<()> {
@@ -210,19 +254,34 @@ impl Testbed {
     }
 }
 
-/// The `--controllers` of the cluster with these objects, if it runs any. Trireme's list them in their Leases.
+/// Guesses from a cluster's objects which controllers it runs, as a value for `--controllers`. `None` if it runs none.
 fn controllers(objects: &[Value]) -> Option<String> {
-    let is_worker = |it: &&Value| it["metadata"]["labels"]["trireme.dev/claims"] == "trireme-controllers";
-    let listed =
-        objects.iter().filter(is_worker).find_map(|it| meta::annotation(it, "trireme.dev/doing")?.split_once(';'));
-    let Some((list, _protocol)) = listed else {
-        let is_default_account = |it: &Value| meta::kind(it) == "ServiceAccount" && meta::name(it) == "default";
-        return objects.iter().any(is_default_account).then(|| "*".to_owned());
+    let Some(list) = objects.iter().find_map(listed_controllers) else {
+        // It has no Trireme workers. Other controllers show themselves by creating each namespace's ServiceAccount.
+        let has_default_account =
+            objects.iter().any(|object| meta::kind(object) == "ServiceAccount" && meta::name(object) == "default");
+        return has_default_account.then(|| "*".to_owned());
     };
-    // Only a server with exactly `*` admits Pods with their ServiceAccounts.
-    let is_default =
-        list.starts_with('*') && !list.split(',').any(|it| it.starts_with('-') && !UNCONFIGURED.contains(&it));
-    Some(if is_default { "*" } else { list }.to_owned())
+
+    // Workers also list the controllers that are off only for lack of configuration. Such a list is shortened to `*`,
+    // because only a test server with exactly that value admits Pods with their ServiceAccounts.
+    let disables_any = list.split(',').any(|entry| entry.starts_with('-') && !UNCONFIGURED.contains(&entry));
+    if list.starts_with('*') && !disables_any { Some("*".to_owned()) } else { Some(list.to_owned()) }
+}
+
+/// The controllers of one of Trireme's controller workers, if the object is its Lease.
+fn listed_controllers(object: &Value) -> Option<&str> {
+    let (label, value) = WORKER_LABEL;
+    if meta::label(object, label) != Some(value) {
+        return None;
+    }
+
+    let (list, _protocol) = meta::annotation(object, CONTROLLERS_ANNOTATION)?.split_once(';')?;
+    Some(list)
+}
+
+fn has_kind(objects: &[Value], kind: &str) -> bool {
+    objects.iter().any(|object| meta::kind(object) == kind)
 }
 
 fn access(options: &Options) -> ConnectionFlags {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use clap::ValueEnum as _;
-use serde_json::{Value, json};
 use trireme_testing::fault::Request;
 
 /// The kinds of fault, in the order in which they are tried on one write.
@@ -53,12 +52,13 @@ pub(super) enum Trial {
 /// One of a client's writes. Its number counts those with the same verb and resource, whose order is the most stable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Write {
-    verb: String,
-    resource: String,
+    pub(super) verb: String,
+    pub(super) resource: String,
+    /// Counted from 1.
     pub(super) number: u64,
 }
 
-/// Whether a request is a write that changes the outcome.
+/// Whether a request is a write that can change a run's final state. Leader election, Events and access reviews cannot.
 pub(super) fn is_work(request: &Request) -> bool {
     let group = request.resource.split_once('.').map_or("", |(_, group)| group);
     request.is_write()
@@ -68,31 +68,51 @@ pub(super) fn is_work(request: &Request) -> bool {
         && !matches!(group, "authentication.k8s.io" | "authorization.k8s.io")
 }
 
+/// Whether a request has changed an object. The API server records a revision only for those that have.
+pub(super) fn has_effect(request: &Request) -> bool {
+    request.revision.is_some()
+}
+
+/// Whether a Fault has affected a request. The API server records that Fault's name.
+pub(super) fn is_injected(request: &Request) -> bool {
+    !request.fault.is_empty()
+}
+
 /// A resource without its subresource.
 pub(super) fn main_resource(resource: &str) -> &str {
     resource.split('/').next().unwrap_or_default()
 }
 
-/// The writes among a client's requests.
+/// The writes among a client's requests, numbered.
 pub(super) fn writes(requests: &[Request]) -> Vec<(Write, &Request)> {
     let mut counts = BTreeMap::<_, u64>::new();
     let mut writes = Vec::new();
     for request in requests.iter().filter(|request| is_work(request)) {
-        let number = *counts.entry((&request.verb, &request.resource)).and_modify(|count| *count += 1).or_insert(1);
-        writes.push((Write { verb: request.verb.clone(), resource: request.resource.clone(), number }, request));
+        let count = counts.entry((&request.verb, &request.resource)).or_default();
+        *count += 1;
+
+        let write = Write { verb: request.verb.clone(), resource: request.resource.clone(), number: *count };
+        writes.push((write, request));
     }
     writes
 }
 
-/// The writes without those that an operator repeats after its last change, when it resyncs or retries in the same state.
+/// A client's numbered writes, without the repetitions at the end. After its last change, an operator may repeat the
+/// same writes for ever, when it resyncs or retries in the same state.
 pub(super) fn distinct_writes(requests: &[Request]) -> Vec<(Write, &Request)> {
-    let mut writes = writes(requests);
-    let changed = writes.iter().rposition(|(_, request)| request.revision.is_some()).map_or(0, |at| at + 1);
-    let mut idle = writes.split_off(changed);
+    // Every write up to the last one that has changed an object counts.
+    let mut distinct = writes(requests);
+    let last_change = distinct.iter().rposition(|(_, request)| has_effect(request));
+    let after_last_change = distinct.split_off(last_change.map_or(0, |at| at + 1));
+
+    // Of the later ones, only the first with each verb, object and response counts.
     let mut seen = BTreeSet::new();
-    idle.retain(|&(_, it)| seen.insert((&it.verb, &it.resource, &it.namespace, &it.name, it.code)));
-    writes.extend(idle);
-    writes
+    for (write, request) in after_last_change {
+        if seen.insert((&request.verb, &request.resource, &request.namespace, &request.name, request.code)) {
+            distinct.push((write, request));
+        }
+    }
+    distinct
 }
 
 impl Class {
@@ -102,9 +122,11 @@ impl Class {
 }
 
 impl Write {
-    /// The spec of a Fault that affects only this write.
-    pub(super) fn fault(&self, action: &str) -> Value {
-        json!({"action": action, "verbs": [self.verb], "resources": [self.resource], "skip": self.number - 1, "times": 1})
+    /// Parses the parts of a seed that name a write: `VERB:RESOURCE:NUMBER`.
+    fn parse(parts: &[&str]) -> Option<Self> {
+        let [verb, resource, number] = *parts else { return None };
+        let number = number.parse().ok().filter(|number| *number > 0)?;
+        Some(Self { verb: verb.to_owned(), resource: resource.to_owned(), number })
     }
 
     pub(super) fn main_resource(&self) -> &str {
@@ -118,16 +140,40 @@ impl Write {
     /// Whether a later request has changed the same object.
     pub(super) fn is_superseded(&self, requests: &[Request]) -> bool {
         let Some(own) = self.find(requests) else { return false };
-        let is_same = |other: &Request| {
+
+        requests.iter().any(|other| {
             main_resource(&other.resource) == self.main_resource()
                 && other.namespace == own.namespace
                 && other.name == own.name
-        };
-        requests.iter().any(|other| is_same(other) && other.revision > own.revision)
+                && other.revision > own.revision
+        })
     }
 }
 
 impl Trial {
+    /// Parses a seed: the name of a class, and then the class's own parts, all separated by colons.
+    fn parse(seed: &str) -> Option<Self> {
+        let (class, rest) = seed.split_once(':')?;
+        let class = Class::from_str(class, false).ok()?;
+        let parts = Vec::from_iter(rest.split(':'));
+
+        match (class, &parts[..]) {
+            (Class::Crash, write) => Write::parse(write).map(Self::Crash),
+            (Class::Fail, write) => Write::parse(write).map(Self::Fail),
+            (Class::CommitThenFail, write) => Write::parse(write).map(Self::CommitThenFail),
+            (Class::Conflict, write) => Write::parse(write).map(Self::Conflict),
+            (Class::MissedState, write) => Write::parse(write).map(Self::MissedState),
+            (Class::StaleView, [side @ ("before" | "after"), write @ ..]) => {
+                Some(Self::StaleView { write: Write::parse(write)?, is_after: *side == "after" })
+            }
+            (Class::HoldEvents, [resource]) => Some(Self::HoldEvents((*resource).to_owned())),
+            (Class::TakeLease, [namespace, name]) => {
+                Some(Self::TakeLease { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn class(&self) -> Class {
         match self {
             Self::Crash(_) => Class::Crash,
@@ -168,27 +214,6 @@ impl FromStr for Trial {
     type Err = &'static str;
 
     fn from_str(seed: &str) -> Result<Self, Self::Err> {
-        let invalid = "expected a seed that this command has printed, such as fail:create:configmaps:1";
-        let write = |parts: &[&str]| {
-            let [verb, resource, number] = *parts else { return Err(invalid) };
-            let number = number.parse().ok().filter(|number| *number > 0).ok_or(invalid)?;
-            Ok(Write { verb: verb.to_owned(), resource: resource.to_owned(), number })
-        };
-        let (class, rest) = seed.split_once(':').ok_or(invalid)?;
-        match (Class::from_str(class, false).map_err(|_| invalid)?, &Vec::from_iter(rest.split(':'))[..]) {
-            (Class::Crash, parts) => write(parts).map(Self::Crash),
-            (Class::Fail, parts) => write(parts).map(Self::Fail),
-            (Class::CommitThenFail, parts) => write(parts).map(Self::CommitThenFail),
-            (Class::Conflict, parts) => write(parts).map(Self::Conflict),
-            (Class::MissedState, parts) => write(parts).map(Self::MissedState),
-            (Class::StaleView, [side @ ("before" | "after"), parts @ ..]) => {
-                Ok(Self::StaleView { write: write(parts)?, is_after: *side == "after" })
-            }
-            (Class::HoldEvents, [resource]) => Ok(Self::HoldEvents((*resource).to_owned())),
-            (Class::TakeLease, [namespace, name]) => {
-                Ok(Self::TakeLease { namespace: (*namespace).to_owned(), name: (*name).to_owned() })
-            }
-            _ => Err(invalid),
-        }
+        Self::parse(seed).ok_or("expected a seed that this command has printed, such as fail:create:configmaps:1")
     }
 }
