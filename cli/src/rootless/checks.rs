@@ -2,7 +2,7 @@
 
 use std::{fs, io::ErrorKind, path::Path};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{bail, ensure};
 use nix::unistd::{Uid, User};
 use trireme_lifecycle::converge::WITHOUT_NODES;
 use trireme_machine::{
@@ -13,6 +13,8 @@ use trireme_machine::{
 const PROGRAMS: [&str; 4] = ["rootlesskit", "slirp4netns", "newuidmap", "setpriv"];
 /// Images use IDs up to 65534.
 const MIN_IDS: u64 = 65_536;
+/// Subordinate IDs start here by convention.
+const FIRST_SUBORDINATE_ID: u64 = 100_000;
 /// runc fails unless it can set the limits of each of these.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
@@ -35,16 +37,29 @@ struct Host {
 enum Cgroups {
     V1,
     NoUserManager,
+    /// The controllers that systemd delegates to the user, separated by spaces.
     Delegated(String),
+}
+
+/// A line of `/etc/subuid` or `/etc/subgid`.
+struct IdRange<'a> {
+    /// A user's name or number.
+    owner: &'a str,
+    start: u64,
+    count: u64,
 }
 
 /// Fails with every missing prerequisite. Otherwise it returns a warning if no cgroup can be delegated.
 pub(crate) fn check(is_selected: impl Fn(&str) -> bool) -> anyhow::Result<Option<String>> {
     let host = Host::read()?;
+
+    // All problems are collected, so that the user can fix them in one go.
     let absent = PROGRAMS.into_iter().filter(|name| binaries::find(name).is_none());
     let mut problems = Vec::from_iter(absent.map(binaries::not_installed_message));
     problems.extend(prerequisites::missing_programs(is_selected));
     problems.extend(host.problems());
+
+    // A cluster can run without a cgroup, so that is only mentioned beside them.
     let warning = host.limits_warning();
     ensure!(
         problems.is_empty(),
@@ -63,82 +78,106 @@ pub(crate) fn has_subordinate_ids() -> bool {
 /// A note for a user whose service manager, and with it the cluster, stops at logout.
 pub(crate) fn logout_note() -> Option<String> {
     let user = User::from_uid(Uid::effective()).ok()??.name;
-    let lingers = Path::new("/var/lib/systemd/linger").join(user).exists();
-    (!lingers)
-        .then(|| "the cluster stops when you log out; to keep it running, run `loginctl enable-linger`".to_owned())
+    if Path::new("/var/lib/systemd/linger").join(user).exists() {
+        return None;
+    }
+    Some("the cluster stops when you log out; to keep it running, run `loginctl enable-linger`".to_owned())
 }
 
+/// Reads a file that not every host has. One that is missing or unreadable counts as empty.
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
+/// The value of a sysctl, which is empty if this kernel does not have it.
+fn sysctl(name: &str) -> String {
+    read(Path::new("/proc/sys").join(name.replace('.', "/"))).trim().to_owned()
+}
+
 impl Host {
+    /// Gathers the facts that decide whether this user can run nodes without root. It changes nothing.
     fn read() -> anyhow::Result<Self> {
         let uid = Uid::effective();
-        let no_name = || {
-            format!(
+        let Some(user) = User::from_uid(uid)? else {
+            bail!(
                 "nodes without root need a user with a name, but the user {uid} has none; use sudo.\n{WITHOUT_NODES}"
-            )
+            );
         };
-        let user = User::from_uid(uid)?.with_context(no_name)?.name;
+
+        // With SSSD, the subordinate IDs come from a directory service, and the files say nothing about them.
         let has_id_service =
-            read("/etc/nsswitch.conf").lines().any(|it| it.starts_with("subid:") && it.contains("sss"));
-        let sysctl = |setting: &str| read(Path::new("/proc/sys").join(setting.replace('.', "/"))).trim().to_owned();
+            read("/etc/nsswitch.conf").lines().any(|line| line.starts_with("subid:") && line.contains("sss"));
+        let id_files = if has_id_service { None } else { Some(["/etc/subuid", "/etc/subgid"].map(read)) };
+
+        // slirp4netns needs this device for the namespaces' network.
+        let tun = fs::File::options().read(true).write(true).open("/dev/net/tun");
+
+        // Each of these turns user namespaces off if it is 0. The value beside it is the one to suggest instead.
         let mut blocking_sysctls = vec!["user.max_user_namespaces=28633", "kernel.unprivileged_userns_clone=1"];
         blocking_sysctls.retain(|setting| setting.split_once('=').is_some_and(|(name, _)| sysctl(name) == "0"));
-        let is_restricted = sysctl("kernel.apparmor_restrict_unprivileged_userns") == "1";
-        let program = binaries::find("rootlesskit").and_then(|path| path.canonicalize().ok());
-        let program = program.map(|path| path.display().to_string());
+
         Ok(Self {
-            user,
+            user: user.name,
             uid: uid.as_raw(),
-            id_files: (!has_id_service).then(|| ["/etc/subuid", "/etc/subgid"].map(read)),
-            tun_error: fs::File::options().read(true).write(true).open("/dev/net/tun").err().map(|error| error.kind()),
+            id_files,
+            tun_error: tun.err().map(|error| error.kind()),
             blocking_sysctls,
-            restricted_program: program.filter(|program| is_restricted && !has_apparmor_profile(program)),
+            restricted_program: restricted_rootlesskit(),
             cgroups: Cgroups::read(),
         })
     }
 
+    /// Each reason why this user cannot run nodes without root, with the command that removes it.
     fn problems(&self) -> Vec<String> {
-        let Self { user, .. } = self;
+        let user = &self.user;
         let mut problems = Vec::new();
-        if let Some(files) = self.id_files.as_ref().filter(|files| files.iter().any(|it| self.count_ids(it) < MIN_IDS))
+
+        // Containers run as other users and groups, for which the user needs enough subordinate IDs in both files.
+        if let Some(files) = &self.id_files
+            && files.iter().any(|file| self.count_ids(file) < MIN_IDS)
         {
-            let first = files
-                .iter()
-                .flat_map(|file| ranges(file))
-                .map(|(_, start, count)| start + count)
-                .fold(100_000, u64::max);
+            // The suggested range starts after every existing one, so that it overlaps no other user's.
+            let ends = files.iter().flat_map(|file| ranges(file)).map(|range| range.start + range.count);
+            let first = ends.fold(FIRST_SUBORDINATE_ID, u64::max);
             let range = format!("{first}-{}", first + MIN_IDS - 1);
             problems.push(format!(
                 "{user} has fewer than {MIN_IDS} subordinate IDs; run `sudo usermod --add-subuids {range} --add-subgids \
                  {range} {user}`"
             ));
         }
-        problems.extend(self.tun_error.map(|error| match error {
-            ErrorKind::PermissionDenied => {
-                "you may not open /dev/net/tun; run `sudo chmod 666 /dev/net/tun`".to_owned()
+
+        match self.tun_error {
+            None => {}
+            Some(ErrorKind::PermissionDenied) => {
+                problems.push("you may not open /dev/net/tun; run `sudo chmod 666 /dev/net/tun`".to_owned());
             }
-            _ => "/dev/net/tun is missing; run `sudo modprobe tun`, or give this container the device".to_owned(),
-        }));
-        let remedy = |setting| format!("user namespaces are turned off; run `sudo sysctl {setting}`");
-        problems.extend(self.blocking_sysctls.iter().map(remedy));
-        problems.extend(self.restricted_program.iter().map(|program| {
-            format!(
+            Some(_) => {
+                let missing = "/dev/net/tun is missing; run `sudo modprobe tun`, or give this container the device";
+                problems.push(missing.to_owned());
+            }
+        }
+
+        for setting in &self.blocking_sysctls {
+            problems.push(format!("user namespaces are turned off; run `sudo sysctl {setting}`"));
+        }
+
+        if let Some(program) = &self.restricted_program {
+            problems.push(format!(
                 "AppArmor restricts user namespaces; run `echo 'abi <abi/4.0>, profile trireme-rootlesskit \"{program}\" \
                  flags=(unconfined) {{ userns, }}' | sudo tee /etc/apparmor.d/trireme-rootlesskit && sudo systemctl \
                  reload apparmor`"
-            )
-        }));
+            ));
+        }
         problems
     }
 
+    /// The number of IDs that an ID file gives this user, by name or by number.
     fn count_ids(&self, file: &str) -> u64 {
-        let is_own = |owner: &str| owner == self.user || owner == self.uid.to_string();
-        ranges(file).filter(|(owner, ..)| is_own(owner)).map(|(.., count)| count).sum()
+        let uid = self.uid.to_string();
+        ranges(file).filter(|range| range.owner == self.user || range.owner == uid).map(|range| range.count).sum()
     }
 
+    /// Why the cluster can have no cgroup of its own, with the remedy. `None` if it can.
     fn limits_warning(&self) -> Option<String> {
         let cause = match &self.cgroups {
             Cgroups::V1 => "this host uses cgroup v1; boot it with systemd.unified_cgroup_hierarchy=1".to_owned(),
@@ -148,8 +187,8 @@ impl Host {
                 self.user, self.uid
             ),
             Cgroups::Delegated(controllers) => {
-                let missing =
-                    CONTROLLERS.into_iter().find(|name| !controllers.split_whitespace().any(|it| it == *name))?;
+                let delegated = Vec::from_iter(controllers.split_whitespace());
+                let missing = CONTROLLERS.into_iter().find(|name| !delegated.contains(name))?;
                 format!(
                     "systemd does not delegate the {missing} controller; run `sudo systemctl edit user@.service`, add \
                      `Delegate=cpu cpuset io memory pids` under `[Service]`, and log in again"
@@ -172,15 +211,25 @@ impl Cgroups {
     }
 }
 
-/// The owner, the first ID and the count of each line of an ID file.
-fn ranges(file: &str) -> impl Iterator<Item = (&str, u64, u64)> {
+/// The valid lines of an ID file.
+fn ranges(file: &str) -> impl Iterator<Item = IdRange<'_>> {
     file.lines().filter_map(|line| {
         let [owner, start, count] = Vec::from_iter(line.trim().split(':'))[..] else { return None };
-        Some((owner, start.parse::<u32>().ok()?.into(), count.parse::<u32>().ok()?.into()))
+        Some(IdRange { owner, start: start.parse::<u32>().ok()?.into(), count: count.parse::<u32>().ok()?.into() })
     })
 }
 
-/// Ubuntu's own profile covers only the packaged RootlessKit.
+/// The path of RootlessKit, if AppArmor allows user namespaces only to programs with a profile, and it has none.
+fn restricted_rootlesskit() -> Option<String> {
+    if sysctl("kernel.apparmor_restrict_unprivileged_userns") != "1" {
+        return None;
+    }
+
+    let program = binaries::find("rootlesskit")?.canonicalize().ok()?.display().to_string();
+    if has_apparmor_profile(&program) { None } else { Some(program) }
+}
+
+/// Whether a profile allows this program user namespaces. Ubuntu's own covers only the packaged RootlessKit.
 fn has_apparmor_profile(program: &str) -> bool {
     let mut profiles = fs::read_dir("/etc/apparmor.d").into_iter().flatten().flatten().map(|entry| read(entry.path()));
     profiles.any(|profile| profile.contains(program) && profile.contains("userns"))

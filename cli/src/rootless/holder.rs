@@ -63,6 +63,8 @@ pub(crate) struct Options {
     launch: Vec<OsString>,
 }
 
+/// Runs as the holder, the first process in a cluster's namespaces, until it gets SIGTERM. With a command to launch, it
+/// runs as the launcher instead, which stays outside.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let uplink = Uplink(options.uplink);
     if !options.launch.is_empty() {
@@ -70,18 +72,26 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         return launcher::run(&state, uplink, &options.launch);
     }
 
+    // The following steps remove and replace system files, which is safe only in RootlessKit's copies of them.
     ensure!(env::var_os("ROOTLESSKIT_STATE_DIR").is_some(), "only `trireme up` runs this command");
     prepare_files(&options.directory)?;
     let state = StateDir::existing(&options.directory).context("the state directory is gone")?;
+
+    // Every process inside can tell by the mark that it is. containerd finds the link before the real runc, so that
+    // this binary can adapt each container's configuration.
     rootless::mark(options.limits_warning.as_deref())?;
     symlink(state.root().join("libexec/trireme-agent"), Path::new(rootless::DIRECTORY).join("runc"))?;
     link_host_files(&host_files::directory(&state))?;
 
     // A plan from before these namespaces must not start anything.
     state.processes().dismiss_agent()?;
+
     trireme_machine::runtime()?.block_on(async {
+        // `up` waits for this file. The signal handler comes first, so that a stop right afterwards is not missed.
         let mut terminate = signal(SignalKind::terminate())?;
         fs::write(super::scratch(&state).join(READY_FILE), "")?;
+
+        // Only the signal ends this, since the three loops never return.
         tokio::select! {
             _ = terminate.recv() => {}
             () = keep_agent_running(&state) => {}
@@ -90,26 +100,42 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     })?;
-    if state.processes().any_started_here()? { teardown::stop(&state).map(drop) } else { Ok(()) }
+
+    // Every process inside is killed when this one exits, so a cluster that still runs is stopped in order first.
+    if state.processes().any_started_here()? {
+        teardown::stop(&state)?;
+    }
+    Ok(())
 }
 
+/// Adapts the file system that RootlessKit has set up. It has replaced each [`WRITABLE`] directory, such as `/var/lib`,
+/// with a tmpfs that has a symbolic link for each of the host's entries.
 fn prepare_files(state_dir: &Path) -> anyhow::Result<()> {
     let none: Option<&str> = None;
-    // The cluster's ID follows from its canonical path, so that must not lead through one of RootlessKit's links.
-    let is_copied =
-        |path: &&Path| path.parent().is_some_and(|parent| WRITABLE.iter().any(|it| parent == Path::new(it)));
-    if let Some(link) = state_dir.ancestors().find(is_copied) {
+
+    // The cluster's ID follows from its canonical path, so a link on the way to it is replaced with a bind mount.
+    if let Some(link) = state_dir.ancestors().find(|path| is_in_writable_directory(path)) {
         let source = link.canonicalize()?;
         fs::remove_file(link).and_then(|()| fs::create_dir(link)).with_context(|| link.display().to_string())?;
         mount(Some(&source), link, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?;
     }
+
+    // A node creates its own files at these paths, and must not follow the links to the host's.
     for link in REPLACED.map(Path::new).into_iter().filter(|path| path.is_symlink()) {
         fs::remove_file(link).with_context(|| link.display().to_string())?;
     }
+
+    // Volumes with mount propagation need shared mounts.
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SHARED, none).context("cannot share mounts with Pods")
 }
 
-/// RootlessKit's own files lack the search domains, and do not follow the host's.
+/// Whether a path is an entry of one of the [`WRITABLE`] directories.
+fn is_in_writable_directory(path: &Path) -> bool {
+    path.parent().is_some_and(|parent| WRITABLE.iter().any(|directory| parent == Path::new(directory)))
+}
+
+/// Links `/etc/hosts` and `/etc/resolv.conf` to the files that the launcher keeps current. RootlessKit's own lack the
+/// search domains, and do not follow the host's.
 fn link_host_files(directory: &Path) -> anyhow::Result<()> {
     for name in host_files::ETC_FILES {
         let link = Path::new("/etc").join(name);
@@ -121,10 +147,15 @@ fn link_host_files(directory: &Path) -> anyhow::Result<()> {
     symlink(directory, rootless::HOST_DIRECTORY).context(rootless::HOST_DIRECTORY)
 }
 
+/// Does for the agent what systemd does under root: starts it whenever the cluster should run and it does not. Never
+/// returns.
 async fn keep_agent_running(state: &StateDir) {
     let processes = state.processes();
     loop {
+        // Reap the children that have exited, such as an earlier agent, so that they do not remain as zombies.
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status != WaitStatus::StillAlive) {}
+
+        // `up` writes the plan when the cluster should run, and `down` removes it.
         let is_planned = processes.plan_file().exists();
         if is_planned
             && processes.pid(AGENT).is_none()
@@ -132,6 +163,8 @@ async fn keep_agent_running(state: &StateDir) {
         {
             eprintln!("failed to start the agent: {error:#}");
         }
+
+        // Until there is a plan, a user is waiting for the start, so the checks are more frequent.
         tokio::time::sleep(if is_planned { RUNNING_INTERVAL } else { WAITING_INTERVAL }).await;
     }
 }

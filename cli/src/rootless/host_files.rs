@@ -46,19 +46,22 @@ pub(super) fn directory(state: &StateDir) -> PathBuf {
 
 /// Writes the files that have changed. This process must be outside the namespaces.
 pub(super) fn update(directory: &Path, uplink: Uplink) -> anyhow::Result<()> {
-    let hosts =
-        String::from_utf8_lossy(&state::if_exists("/etc/hosts".as_ref(), fs::read)?.unwrap_or_default()).into_owned();
+    // The host's entries, followed by its own name and the name under which Pods reach it.
+    let host_entries = state::if_exists("/etc/hosts".as_ref(), fs::read)?.unwrap_or_default();
+    let host_entries = String::from_utf8_lossy(&host_entries);
     let name = nix::unistd::gethostname().context("cannot read the host's name")?;
-    let hosts = format!("{hosts}\n127.0.0.1 {}\n{} {HOST_NAME}\n", name.display(), uplink.gateway());
+    let hosts = format!("{host_entries}\n127.0.0.1 {}\n{} {HOST_NAME}\n", name.display(), uplink.gateway());
 
-    for (name, text) in [
+    let files = [
         ("hosts", hosts),
         ("resolv.conf", resolv_conf(&resolver::host_resolv_conf(), uplink)),
         (routes::FILE, routes::list().iter().map(|route| format!("{route}\n")).collect()),
         (ADDRESS_FILE, routes::own_address().map(|address| address.to_string()).unwrap_or_default()),
-    ] {
+    ];
+    for (name, text) in files {
         let file = directory.join(name);
-        if !fs::read(&file).is_ok_and(|current| current == text.as_bytes()) {
+        let is_current = fs::read(&file).is_ok_and(|current| current == text.as_bytes());
+        if !is_current {
             state::write_atomically(&file, text.as_bytes())?;
         }
     }
@@ -70,23 +73,28 @@ pub(super) fn host_address(directory: &Path) -> Option<Ipv4Addr> {
     fs::read_to_string(directory.join(ADDRESS_FILE)).ok()?.parse().ok()
 }
 
-/// The host's configuration with its search domains and options, and with the servers that the namespaces reach.
+/// Derives the `resolv.conf` of the namespaces from the host's. It keeps the search domains and the options, and those
+/// servers that the namespaces can reach.
 fn resolv_conf(host_conf: &str, uplink: Uplink) -> String {
+    // slirp4netns forwards this address to the host's first IPv4 server, even if that is on the loopback interface.
     let mut text = format!("nameserver {}\n", uplink.resolver());
+
     let mut is_first_server = true;
     for line in host_conf.lines() {
         let is_kept = match Vec::from_iter(line.split_whitespace())[..] {
             ["search" | "domain" | "options", ..] => true,
-            ["nameserver", address, ..] => match address.parse::<Ipv4Addr>() {
-                Ok(_) if is_first_server => {
-                    is_first_server = false;
-                    false
-                }
-                Ok(_) => resolver::parse_loopback(address).is_none(),
-                Err(_) => false,
-            },
+            // The uplink has only IPv4.
+            ["nameserver", address, ..] if address.parse::<Ipv4Addr>().is_err() => false,
+            // The line above stands for this server.
+            ["nameserver", _, ..] if is_first_server => {
+                is_first_server = false;
+                false
+            }
+            // The others are contacted directly, so one on the host's loopback interface is out of reach.
+            ["nameserver", address, ..] => resolver::parse_loopback(address).is_none(),
             _ => false,
         };
+
         if is_kept {
             text += line;
             text += "\n";

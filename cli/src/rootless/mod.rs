@@ -65,25 +65,29 @@ pub(crate) struct Namespaces {
 }
 
 impl Namespaces {
-    /// Also records that the cluster runs without root.
+    /// Locks a cluster's namespaces, whether or not they exist yet. Also records that the cluster runs without root.
     pub(crate) fn open(state: &StateDir) -> anyhow::Result<Self> {
         let launcher = state.rootless_processes();
-        let open = || {
-            fs::create_dir_all(launcher.directory())?;
-            let lock = File::open(launcher.root())?;
-            lock.lock_shared().map(|()| lock)
-        };
-        let lock = open().with_context(|| launcher.root().display().to_string())?;
+        let lock = lock_shared(&launcher).with_context(|| launcher.root().display().to_string())?;
         Ok(Self { state: state.clone(), launcher, lock })
     }
 
-    /// Those of a running cluster without root, unless this process is in them.
+    /// The namespaces that a command must enter to work on the cluster in `directory`, if there are any.
     pub(crate) fn of(directory: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(state) = StateDir::existing(directory).filter(|state| state.is_rootless() && !is_inside()) else {
+        let Some(state) = StateDir::existing(directory) else { return Ok(None) };
+
+        // A cluster under root has none, and a process that is in them need not enter them again.
+        if !state.is_rootless() || is_inside() {
             return Ok(None);
-        };
+        }
         check_user(&state)?;
-        Self::open(&state).map(|namespaces| holder_pid(&state).map(|_| namespaces))
+
+        // The lock comes before the check, so that no other command ends the namespaces right after it.
+        let namespaces = Self::open(&state)?;
+        if holder_pid(&state).is_none() {
+            return Ok(None); // The cluster has stopped.
+        }
+        Ok(Some(namespaces))
     }
 
     /// Whether they exist, can forward ports, and were created for the state directory's present path.
@@ -92,39 +96,56 @@ impl Namespaces {
         Ok(holder_pid(&self.state).is_some() && can_forward && self.launcher.former_roots()?.is_empty())
     }
 
-    /// Creates them, in a cgroup of their own unless there is a `limits_warning`. `uplink` is the first address of their /24.
+    /// Starts RootlessKit, which creates the namespaces, and waits until they are ready for the cluster.
+    ///
+    /// They get a cgroup of their own unless there is a `limits_warning`. `uplink` is the first address of their /24.
     pub(crate) fn create(&self, uplink: Ipv4Addr, limits_warning: Option<&str>) -> anyhow::Result<()> {
+        // RootlessKit's directory has its API socket, which other users must not reach.
         let scratch = scratch(&self.state);
         let mut private = fs::DirBuilder::new();
         private.recursive(true).mode(0o700).create(&scratch).with_context(|| scratch.display().to_string())?;
-        // RootlessKit leaves its files if it is killed, and removes them only once it runs again.
+
+        // A RootlessKit that was killed has left its files, which would make the wait below end too early.
         for stale in [READY_FILE, PID_FILE] {
             state::if_exists(&scratch.join(stale), fs::remove_file)?;
         }
+
         self.launcher.start(&launcher(&self.state, uplink, limits_warning)?)?;
 
+        // The holder is the first process inside. If the launcher has exited, it will never be ready.
         let started = Instant::now();
         let pid = loop {
             if let Some(pid) = ready_holder(&scratch)? {
                 break pid;
             }
 
-            let is_waiting = self.launcher.pid(LAUNCHER).is_some() && started.elapsed() < START_TIMEOUT;
-            ensure!(is_waiting, "failed to create the namespaces; {}", self.launcher.log_tail(LAUNCHER));
+            let may_become_ready = self.launcher.pid(LAUNCHER).is_some() && started.elapsed() < START_TIMEOUT;
+            ensure!(may_become_ready, "failed to create the namespaces; {}", self.launcher.log_tail(LAUNCHER));
             std::thread::sleep(POLL_INTERVAL);
         };
 
+        // Other commands enter the namespaces through the holder's pid.
         state::write_atomically(&pid_file(&self.state), pid.to_string().as_bytes())
     }
 
-    /// Prepares `trireme` to run inside. It is terminated if this process dies.
+    /// Prepares a command that runs `trireme` inside the namespaces, and is terminated if this process dies.
     pub(crate) fn command(&self) -> anyhow::Result<Command> {
         let pid = holder_pid(&self.state).context("the cluster has stopped")?;
+
+        // Each of the following programs runs the next. The first makes nsenter get SIGTERM when this process dies.
         let die_with_parent = ["--pdeathsig", "TERM"];
         let mut command = binaries::command("setpriv");
-        command.args(die_with_parent).args(["nsenter", "--target", &pid.to_string(), "--preserve-credentials"]);
-        command.args(["--user", "--mount", "--net", "--pid", "--uts", "--ipc", "setpriv"]).args(die_with_parent);
+        command.args(die_with_parent);
+
+        // nsenter joins the holder's namespaces. It forks to enter a PID namespace, and a child does not inherit that signal.
+        command.args(["nsenter", "--target", &pid.to_string(), "--preserve-credentials"]);
+        command.args(["--user", "--mount", "--net", "--pid", "--uts", "--ipc"]);
+        command.arg("setpriv").args(die_with_parent);
+
+        // Entering a mount namespace resets the working directory, which relative paths in the arguments need.
         command.args(["env", "--chdir"]).arg(env::current_dir().unwrap_or_else(|_| "/".into()));
+
+        // The user is root inside, and must not be taken for one who has run sudo.
         command.arg(multicall::current_binary()?).env_remove("SUDO_UID");
         Ok(command)
     }
@@ -137,7 +158,10 @@ impl Namespaces {
     /// Runs `trireme` inside. Afterwards it ends the namespaces, if the cluster has stopped.
     pub(crate) fn run(self, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<ExitStatus> {
         let status = self.command()?.args(arguments).status().context("cannot run setpriv")?;
-        if self.lock.try_lock().is_ok() && !self.state.processes().plan_file().exists() {
+
+        // The exclusive lock shows that no other command uses them, and a stopped cluster has no plan.
+        let is_last_user = self.lock.try_lock().is_ok();
+        if is_last_user && !self.state.processes().plan_file().exists() {
             self.end()?;
         }
         Ok(status)
@@ -167,16 +191,20 @@ pub(crate) fn enter(directory: &Path) -> anyhow::Result<()> {
 }
 
 /// Ends what is left of the namespaces of a cluster that has stopped, or whose directory was deleted. Returns the number
-/// of processes.
+/// of orphaned processes that it has stopped.
 pub(crate) fn clean_up(state: &StateDir) -> anyhow::Result<usize> {
+    // Root has no such namespaces, and a process that is root inside them must not end them.
     if host::is_root() {
         return Ok(0);
     }
+
+    // Nothing in the directory marks a cluster without root. If it was deleted, that cluster's launcher may still run.
     if !state.is_rootless() {
         return state.rootless_processes().stop_orphans();
     }
+
+    // Namespaces without a holder are broken, unless another command has the lock because it is still creating them.
     let namespaces = Namespaces::open(state)?;
-    // Otherwise an `up` is creating them.
     if namespaces.lock.try_lock().is_ok() && holder_pid(state).is_none() {
         namespaces.end()?;
     }
@@ -189,7 +217,7 @@ pub(crate) fn exit_as(status: ExitStatus) -> ! {
     std::process::exit(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1))
 }
 
-/// Real root would give the nodes' files other owners.
+/// Rejects real root for a cluster without root, because the files that it creates would have the wrong owners.
 pub(crate) fn check_user(state: &StateDir) -> anyhow::Result<()> {
     ensure!(
         !state.is_rootless() || !host::is_root() || is_inside(),
@@ -207,14 +235,21 @@ pub(crate) fn is_running(state: &StateDir) -> anyhow::Result<bool> {
 
 /// The ports that are published, or should be, if this process is in the namespaces.
 pub(crate) fn published(state: &StateDir) -> Vec<ports::Published> {
-    state::read_json(&ports::file(state)).ok().flatten().filter(|_| is_inside()).unwrap_or_default()
+    if !is_inside() {
+        return Vec::new();
+    }
+
+    // The list is only shown to the user, so one that is missing or unreadable counts as empty.
+    state::read_json(&ports::file(state)).ok().flatten().unwrap_or_default()
 }
 
 /// What the cluster lacks, if this process is in the namespaces.
 pub(crate) fn warnings(state: &StateDir) -> Vec<String> {
-    let ports = published(state);
-    let general = [host::rootless::limits_warning(), host_access::warning()];
-    general.into_iter().flatten().chain(ports.iter().filter_map(ports::Published::warning)).collect()
+    let mut warnings = Vec::new();
+    warnings.extend(host::rootless::limits_warning());
+    warnings.extend(host_access::warning());
+    warnings.extend(published(state).iter().filter_map(ports::Published::warning));
+    warnings
 }
 
 /// Prepares a program to run with access to the files of the user's subordinate IDs.
@@ -237,8 +272,18 @@ fn ready_holder(scratch: &Path) -> anyhow::Result<Option<u32>> {
     Ok(text.and_then(|text| text.trim().parse().ok()))
 }
 
+/// Creates the launcher's directories, and takes a shared lock on them.
+fn lock_shared(launcher: &Processes) -> std::io::Result<File> {
+    fs::create_dir_all(launcher.directory())?;
+
+    let lock = File::open(launcher.root())?;
+    lock.lock_shared()?;
+    Ok(lock)
+}
+
 /// The host's pid of the first process in the namespaces.
 fn holder_pid(state: &StateDir) -> Option<u32> {
+    // Without the launcher the namespaces are gone, and the pid in the file may be another process's by now.
     state.rootless_processes().pid(LAUNCHER)?;
     fs::read_to_string(pid_file(state)).ok()?.trim().parse().ok()
 }
@@ -251,46 +296,76 @@ fn scratch(state: &StateDir) -> PathBuf {
     state.rootless_processes().root().join(SCRATCH)
 }
 
+/// Describes the process that creates a cluster's namespaces. Its command line is a chain in which each program runs the
+/// next: systemd-run, the launcher, RootlessKit, and the holder.
 fn launcher(state: &StateDir, uplink: Ipv4Addr, limits_warning: Option<&str>) -> anyhow::Result<Process> {
-    let text = |path: &Path| path.to_str().map(str::to_owned).with_context(|| format!("{path:?} is not UTF-8"));
-    let find = |name: &str| binaries::find(name).with_context(|| binaries::not_installed_message(name));
+    // A `limits_warning` says why the user's systemd cannot delegate a cgroup. The cluster then runs without one.
+    let has_cgroup = limits_warning.is_none();
+
     let mut words = Vec::new();
-    if limits_warning.is_none() {
-        words.push(text(&find("systemd-run")?)?);
+    if has_cgroup {
+        words.push(find_program("systemd-run")?);
         let scope = "--user --scope --quiet --collect --property=Delegate=yes --property=TasksMax=infinity";
         words.extend(scope.split(' ').map(str::to_owned));
         words.push(format!("--description=Trireme cluster {}", state.id()));
     }
 
-    // The launcher runs RootlessKit, which runs the holder.
-    let own_command = [
-        text(&multicall::current_binary()?)?,
+    // `trireme rootless` is the launcher if a command follows `--`, and otherwise the holder.
+    let trireme_rootless = [
+        to_text(&multicall::current_binary()?)?,
         "rootless".to_owned(),
-        text(state.root())?,
+        to_text(state.root())?,
         format!("--uplink={uplink}"),
     ];
-    words.extend(own_command.clone());
-    words.extend(["--".to_owned(), text(&find(LAUNCHER)?)?]);
-    words.extend([format!("--state-dir=/proc/self/cwd/{SCRATCH}"), format!("--cidr={uplink}/24")]);
-    let options = "--net=slirp4netns --disable-host-loopback --slirp4netns-sandbox=auto --slirp4netns-seccomp=auto \
-        --port-driver=builtin --propagation=rslave --pidns --utsns --ipcns";
-    words.extend(options.split(' ').map(str::to_owned));
-    words.extend(WRITABLE.iter().filter(|it| Path::new(it).is_dir()).map(|it| format!("--copy-up={it}")));
-    if limits_warning.is_none() {
-        words.extend(["--cgroupns", "--evacuate-cgroup2=init"].map(str::to_owned));
+    words.extend(trireme_rootless.clone());
+    words.push("--".to_owned());
+    words.extend(rootlesskit_command(uplink, has_cgroup)?);
+    words.extend(trireme_rootless);
+    if let Some(warning) = limits_warning {
+        words.push(format!("--limits-warning={warning}"));
     }
-    words.extend(own_command);
-    words.extend(limits_warning.map(|warning| format!("--limits-warning={warning}")));
 
     let arguments = Vec::from_iter(words[1..].iter().map(String::as_str));
     let mut process = Process::new(LAUNCHER, &words[0], &arguments, ReadinessCheck::Tcp(0));
     process.environment = environment::capture();
-    let session =
-        ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"].map(|name| Some((name.to_owned(), env::var(name).ok()?)));
-    process.environment.extend(session.into_iter().flatten());
+
+    // systemd-run finds the user's service manager through these.
+    for name in ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS"] {
+        if let Ok(value) = env::var(name) {
+            process.environment.push((name.to_owned(), value));
+        }
+    }
+
     // RootlessKit runs `ip`, which may not be in a user's PATH.
     process.environment.push(("PATH".to_owned(), binaries::search_path().to_string_lossy().into_owned()));
     Ok(process)
+}
+
+/// RootlessKit with its options, but without the command that it is to run.
+fn rootlesskit_command(uplink: Ipv4Addr, has_cgroup: bool) -> anyhow::Result<Vec<String>> {
+    let mut words =
+        vec![find_program(LAUNCHER)?, format!("--state-dir=/proc/self/cwd/{SCRATCH}"), format!("--cidr={uplink}/24")];
+
+    let options = "--net=slirp4netns --disable-host-loopback --slirp4netns-sandbox=auto --slirp4netns-seccomp=auto \
+        --port-driver=builtin --propagation=rslave --pidns --utsns --ipcns";
+    words.extend(options.split(' ').map(str::to_owned));
+
+    for directory in WRITABLE.into_iter().filter(|directory| Path::new(directory).is_dir()) {
+        words.push(format!("--copy-up={directory}"));
+    }
+    if has_cgroup {
+        words.extend(["--cgroupns", "--evacuate-cgroup2=init"].map(str::to_owned));
+    }
+    Ok(words)
+}
+
+/// The path of an installed program.
+fn find_program(name: &str) -> anyhow::Result<String> {
+    to_text(&binaries::find(name).with_context(|| binaries::not_installed_message(name))?)
+}
+
+fn to_text(path: &Path) -> anyhow::Result<String> {
+    path.to_str().map(str::to_owned).with_context(|| format!("{path:?} is not UTF-8"))
 }
 
 #[cfg(test)]

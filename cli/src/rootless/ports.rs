@@ -31,14 +31,21 @@ pub(crate) struct Published {
 }
 
 impl Published {
+    fn new(name: String, protocol: &str, port: u16, target: SocketAddrV4) -> Self {
+        Self { port, protocol: protocol.to_lowercase(), name, target, error: None }
+    }
+
     pub(super) fn forward(&self) -> Forward {
         Forward::new(&self.protocol, self.port, self.target)
     }
 
     /// Where the host reaches Ingresses, if this is a port of the add-on's controller.
     pub(crate) fn ingress_note(&self) -> Option<String> {
+        if self.error.is_some() {
+            return None;
+        }
+
         let scheme = match self.name.strip_prefix("load balancer traefik/traefik:")? {
-            _ if self.error.is_some() => return None,
             "80" => "http",
             "443" => "https",
             _ => return None,
@@ -57,43 +64,79 @@ pub(crate) fn file(state: &StateDir) -> PathBuf {
     state.rootless_processes().root().join("ports.json")
 }
 
-/// The cluster's `own` ports come first, then the node ports, and then the load balancers from the oldest.
+/// Chooses the ports of the host's 127.0.0.1 that lead into the cluster. `own` are those of its servers, by name, and
+/// `node` is the address of the node that serves the node ports.
 pub(super) fn plan(own: &[(&str, u16)], node: Ipv4Addr, services: &[Value]) -> Vec<Published> {
-    let new = |name: String, protocol: &str, port: u16, target: SocketAddrV4| Published {
-        port,
-        protocol: protocol.to_lowercase(),
-        name,
-        target,
-        error: None,
-    };
-    let local = |port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
-    let mut all = Vec::from_iter(own.iter().map(|(name, port)| new((*name).to_owned(), "tcp", *port, local(*port))));
-    let mut balancers = Vec::new();
-    let mut services = Vec::from_iter(services);
+    // Only IPv4 is forwarded.
+    let mut services = Vec::from_iter(services.iter().filter(|service| has_ipv4(service)));
     services.sort_by_key(|service| meta::creation_timestamp(service));
-    for service in services.into_iter().filter(|it| tree::items(&it["spec"]["ipFamilies"]).any(|it| it == "IPv4")) {
-        let ingress = &service["status"]["loadBalancer"]["ingress"];
-        let address = tree::items(ingress).find_map(|entry| entry["ip"].as_str()?.parse().ok());
-        for entry in tree::items(&service["spec"]["ports"]).filter(|entry| entry["protocol"] != "SCTP") {
-            let number = |field: &str| entry[field].as_u64().and_then(|port| u16::try_from(port).ok());
-            let protocol = tree::text(entry, &["protocol"]);
-            let name = |kind| format!("{kind} {}/{}:{}", meta::namespace(service), meta::name(service), entry["port"]);
-            all.extend(
-                number("nodePort").map(|port| new(name("node port"), protocol, port, SocketAddrV4::new(node, port))),
-            );
-            balancers.extend(address.zip(number("port")).map(|(address, port)| {
-                let on_host = if port < FIRST_UNPRIVILEGED { port + OFFSET } else { port };
-                new(name("load balancer"), protocol, on_host, SocketAddrV4::new(address, port))
-            }));
-        }
+
+    // The list is in order of precedence: the cluster's servers, the node ports, and the load balancers from the oldest.
+    let mut all = Vec::new();
+    for &(name, port) in own {
+        all.push(Published::new(name.to_owned(), "tcp", port, SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)));
     }
-    all.extend(balancers);
+    all.extend(services.iter().flat_map(|service| node_ports(service, node)));
+    all.extend(services.iter().flat_map(|service| load_balancer_ports(service)));
+
+    // Several entries may want the same port of the host. The first gets it, and the others get an error that names it.
     let mut holders = BTreeMap::new();
     for published in &mut all {
         let holder = holders.entry((published.port, published.protocol.clone())).or_insert(published.name.clone());
-        published.error = (*holder != published.name).then(|| format!("{holder} has that port"));
+        if *holder != published.name {
+            published.error = Some(format!("{holder} has that port"));
+        }
     }
     all
+}
+
+fn has_ipv4(service: &Value) -> bool {
+    tree::items(&service["spec"]["ipFamilies"]).any(|family| family == "IPv4")
+}
+
+/// A Service's node ports, each under its own number.
+fn node_ports(service: &Value, node: Ipv4Addr) -> Vec<Published> {
+    let mut published = Vec::new();
+    for entry in forwardable_ports(service) {
+        let Some(port) = port_number(&entry["nodePort"]) else { continue };
+
+        let name = port_name("node port", service, entry);
+        published.push(Published::new(name, tree::text(entry, &["protocol"]), port, SocketAddrV4::new(node, port)));
+    }
+    published
+}
+
+/// The ports of a Service's load balancer, once that has an IPv4 address.
+fn load_balancer_ports(service: &Value) -> Vec<Published> {
+    let ingress = &service["status"]["loadBalancer"]["ingress"];
+    let Some(address) = tree::items(ingress).find_map(|entry| entry["ip"].as_str()?.parse().ok()) else {
+        return Vec::new();
+    };
+
+    let mut published = Vec::new();
+    for entry in forwardable_ports(service) {
+        let Some(port) = port_number(&entry["port"]) else { continue };
+        let on_host = if port < FIRST_UNPRIVILEGED { port + OFFSET } else { port };
+
+        let name = port_name("load balancer", service, entry);
+        let target = SocketAddrV4::new(address, port);
+        published.push(Published::new(name, tree::text(entry, &["protocol"]), on_host, target));
+    }
+    published
+}
+
+/// The entries of a Service's `spec.ports`, without those for SCTP, which is not forwarded.
+fn forwardable_ports(service: &Value) -> impl Iterator<Item = &Value> {
+    tree::items(&service["spec"]["ports"]).filter(|entry| entry["protocol"] != "SCTP")
+}
+
+fn port_number(value: &Value) -> Option<u16> {
+    u16::try_from(value.as_u64()?).ok()
+}
+
+/// Names a published port for the user, as in `node port shop/web:80`.
+fn port_name(kind: &str, service: &Value, entry: &Value) -> String {
+    format!("{kind} {}/{}:{}", meta::namespace(service), meta::name(service), entry["port"])
 }
 
 #[cfg(test)]

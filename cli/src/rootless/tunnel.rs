@@ -60,18 +60,21 @@ pub(super) async fn open(socket: &Path, request: &Request) -> anyhow::Result<Buf
 
 /// Serves requests in the background. This process must be outside the namespaces.
 pub(super) fn serve(state: &StateDir) -> anyhow::Result<()> {
-    let (socket, ca) = (socket(state), state.pki_dir().join("ca.crt"));
+    // An earlier launcher may have left its socket. Only this user may connect to the new one.
+    let socket = socket(state);
     state::if_exists(&socket, fs::remove_file)?;
     let address = SocketAddress::open(&socket)?;
     let listener = UnixListener::bind(address.path()).with_context(|| socket.display().to_string())?;
     fs::set_permissions(&socket, fs::Permissions::from_mode(0o600))?;
 
+    let ca = state.pki_dir().join("ca.crt");
     tasks::detach(async move {
         loop {
             let Ok((stream, _)) = listener.accept().await else {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
+
             let ca = ca.clone();
             // On an error the connection closes, which the client reports.
             tasks::detach(async move { drop(handle(BufReader::new(stream), &ca).await) });
@@ -80,15 +83,23 @@ pub(super) fn serve(state: &StateDir) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Serves one connection from the namespaces.
 async fn handle(mut client: BufReader<UnixStream>, ca: &Path) -> anyhow::Result<()> {
     let mut line = String::new();
     client.read_line(&mut line).await?;
-    let server = match execute(serde_json::from_str(&line)?, ca).await {
-        Ok(server) => server,
-        Err(error) => return Ok(client.write_all(format!("{error:#}\n").as_bytes()).await?),
-    };
+    let request = serde_json::from_str(&line)?;
 
+    // The response is one line: the error, or nothing for a success.
+    let server = match execute(request, ca).await {
+        Ok(server) => server,
+        Err(error) => {
+            client.write_all(format!("{error:#}\n").as_bytes()).await?;
+            return Ok(());
+        }
+    };
     client.write_all(b"\n").await?;
+
+    // After a `Connect`, the rest of the stream belongs to the host's server.
     if let Some(mut server) = server {
         server.set_nodelay(true)?;
         tokio::io::copy_bidirectional(&mut client, &mut server).await?;
@@ -103,6 +114,10 @@ async fn execute(request: Request, ca: &Path) -> anyhow::Result<Option<TcpStream
             ensure!(addresses.iter().all(|address| address.ip().is_loopback()), "not a loopback address");
             Ok(Some(TcpStream::connect(&*addresses).await?))
         }
-        Request::CheckApiServer(port) => probe::connect_tls((Ipv4Addr::LOCALHOST, port).into(), ca).await.map(|_| None),
+        // A handshake that the cluster's CA verifies shows that the port leads to this cluster.
+        Request::CheckApiServer(port) => {
+            probe::connect_tls((Ipv4Addr::LOCALHOST, port).into(), ca).await?;
+            Ok(None)
+        }
     }
 }
