@@ -193,7 +193,7 @@ fn prepare(options: &Options) -> anyhow::Result<Start> {
     named::check(options.state_dir.path())?;
     let database = options.database_url.as_deref().map(Backend::parse).transpose()?;
     let stored = existing.as_ref().map(StateDir::cluster).transpose()?.flatten();
-    let machine = existing.as_ref().filter(|_| stored.is_some());
+    let machine = if stored.is_some() { existing.as_ref() } else { None };
     // The agent may be changing the specification that this one is based on.
     let early_lock = machine.map(|state| lock::acquire(state.root())).transpose()?;
     let (spec, kept) = specification::keep_changes(machine, options.spec(machine)?)?;
@@ -297,7 +297,7 @@ impl Options {
         spec.network.load_balancer_pool = previous.network.load_balancer_pool;
         let has_ranges = previous.network.pod_cidr.is_some();
         let is_fixed = has_ranges && self.ip_family.is_none() || has_data()?;
-        converge::resolve_ranges(spec, stored.as_ref().filter(|_| is_fixed))
+        converge::resolve_ranges(spec, if is_fixed { stored.as_ref() } else { None })
     }
 
     /// Whether omitted options keep their previous values. For a state directory they return to their defaults.

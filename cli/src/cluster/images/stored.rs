@@ -96,11 +96,13 @@ impl Cluster {
 /// One row for each name.
 fn table_rows(image: &Image) -> Vec<[String; 6]> {
     let names = if image.names.is_empty() { vec!["<none>".to_owned()] } else { image.names.clone() };
-    let row = |name| {
-        let (size, source) = (HumanBytes(image.size).to_string(), format!("{:?}", image.source));
-        [image.node.clone(), name, short_id(image), size, source, image.used_by.len().to_string()]
-    };
-    names.into_iter().map(row).collect()
+    names.into_iter().map(|name| table_row(image, name)).collect()
+}
+
+fn table_row(image: &Image, name: String) -> [String; 6] {
+    let size = HumanBytes(image.size).to_string();
+    let source = format!("{:?}", image.source);
+    [image.node.clone(), name, short_id(image), size, source, image.used_by.len().to_string()]
 }
 
 fn short_id(image: &Image) -> String {

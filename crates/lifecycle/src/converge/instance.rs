@@ -83,7 +83,9 @@ pub fn restored_cluster(
 /// A /24 that no interface, Pod or Service uses: `preferred`, else the next one of 10.200.0.0/13 from a start that the ID
 /// selects. If the host has routes to all of those, one of 198.19.0.0/16 comes first.
 fn find_free_network(id: &str, spec: &Spec, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
-    let (host_addresses, host_routes) = (host::addresses().unwrap_or_default(), host::routes::list());
+    let host_addresses = host::addresses().unwrap_or_default();
+    let host_routes = host::routes::list();
+
     let start = u32::from_str_radix(id, 16).unwrap_or_default();
     let usual = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
     let spare = (0..256).map(|offset| (start + offset).to_be_bytes()).map(|[.., c]| [198, 19, c]);

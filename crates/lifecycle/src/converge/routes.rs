@@ -88,7 +88,9 @@ pub(super) fn report_avoided(network: &Network) -> anyhow::Result<()> {
 
 /// The first address of the /24 between the host and the namespaces of a cluster without root.
 pub fn choose_uplink(spec: &Spec) -> anyhow::Result<Ipv4Addr> {
-    let (ranges, routes) = (spec.network.ranges()?, routes::list());
+    let ranges = spec.network.ranges()?;
+    let routes = routes::list();
+
     let mut unused = UPLINKS.into_iter().filter(|uplink| !ranges.iter().any(|it| it.overlaps(subnet(*uplink))));
     let unrouted = unused.clone().find(|uplink| conflict(subnet(*uplink), &routes).is_none());
     let [a, b, c] = unrouted.or(unused.next()).unwrap_or(UPLINKS[0]);

@@ -1,7 +1,7 @@
 //! Writes a changed kubeconfig with the comments of its previous text.
 //!
 //! The text is split into blocks: one for each key at the top, and one for each item of its lists. A block whose value is
-//! the same is copied. Any other is written anew, below its comments.
+//! the same is copied. A changed block is serialized again, below its comments.
 
 use serde_json::{Value, json};
 use trireme_inspect::manifests;

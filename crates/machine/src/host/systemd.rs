@@ -100,7 +100,11 @@ pub fn needs_no_quoting(text: &str) -> bool {
 
 /// Whether systemd is restarting this process's service, rather than stopping it. The signal is the same.
 pub fn is_restarting() -> bool {
-    let Some(unit) = own_service().filter(|_| is_available()) else { return false };
+    let Some(unit) = own_service() else { return false };
+    if !is_available() {
+        return false;
+    }
+
     let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full", &unit]).unwrap_or_default();
     jobs.lines().any(|job| job.split_whitespace().skip(1).take(2).eq([unit.as_str(), "restart"]))
 }
