@@ -20,8 +20,12 @@ pub(crate) async fn connect(access: &ConnectionFlags) -> anyhow::Result<Api> {
     Ok(Api::open(access).await.map_err(error)?.with_timeout(TIMEOUT))
 }
 
+/// The error for a failed request. If the API server has rejected it, a caller can downcast the error to the `Status`.
 pub(crate) fn error(outcome: Outcome) -> anyhow::Error {
-    anyhow!("{outcome}")
+    match outcome {
+        Outcome::Refused(status) => anyhow::Error::new(*status),
+        outcome => anyhow!("{outcome}"),
+    }
 }
 
 /// The resources whose objects are in the cluster's own store, each in one version.
@@ -85,9 +89,7 @@ pub(crate) async fn create(api: &Api, resource: &str, mut object: Value, dry_run
     object["kind"] = json!(kind);
     let query = if dry_run { "?dryRun=All" } else { "" };
     post(api, &format!("{PATH}/{resource}{query}"), &object).await.map_err(|outcome| match outcome {
-        Outcome::Refused(status) if status.message != Status::unknown_resource().message => {
-            anyhow!("{}", status.message)
-        }
+        Outcome::Refused(status) if status.message != Status::unknown_resource().message => anyhow::Error::new(*status),
         Outcome::Refused(_) | Outcome::Stranger(_) => {
             anyhow!("this cluster serves no {resource}: it must be Trireme, with the API server's flag --enable-{flag}")
         }

@@ -179,6 +179,11 @@ fn has_same_devices(a: &ResourceClaim, b: &ResourceClaim) -> bool {
     a == b
 }
 
+/// Whether an admission webhook could not be called. Upstream's Status has no reason or cause for that, only a message.
+fn is_webhook_failure(error: &Error) -> bool {
+    error.status().is_some_and(|status| status.code() == 500 && status.message.contains("failed calling webhook"))
+}
+
 /// Repeats a request until its outcome is known. A failed admission webhook is a 500 too, but then nothing was stored,
 /// and its backend may be waiting for this scheduler.
 async fn until_known<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
@@ -187,7 +192,7 @@ async fn until_known<T, F: Future<Output = Result<T, Error>>>(request: impl Fn()
     loop {
         match request().await {
             Err(error) if error.is_outcome_unknown() || error.is_too_many_requests() => {
-                if error.code() != Some(500) || !error.to_string().contains("failed calling webhook") {
+                if !is_webhook_failure(&error) {
                     last_unknown = Some(Instant::now());
                 } else if last_unknown.is_none_or(|at| at.elapsed() > REQUEST_TIMEOUT) {
                     return Err(error);
