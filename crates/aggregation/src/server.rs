@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tracing::{Instrument as _, Span};
 use trireme_client::Client;
 use trireme_machinery::gvk::GroupResource;
+use trireme_machinery::infallible;
 use trireme_machinery::status::Status;
 use trireme_service::endpoints::EndpointResponse;
 use trireme_service::tls::{self, CaBundle, CertificateDer, ClientAuth, Connection, Identity, Incoming};
@@ -110,12 +111,7 @@ impl Response {
 
 impl From<Status> for Response {
     fn from(status: Status) -> Self {
-        Self {
-            code: status.code,
-            content_type: JSON,
-            body: serde_json::to_vec(&status).unwrap_or_default().into(),
-            rest: None,
-        }
+        Self { code: status.code, content_type: JSON, body: infallible::to_vec(&status).into(), rest: None }
     }
 }
 

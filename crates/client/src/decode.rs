@@ -6,6 +6,7 @@ use serde::Deserialize as _;
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use trireme_machinery::codec::deep;
+use trireme_machinery::infallible;
 
 use crate::error::Error;
 
@@ -74,7 +75,7 @@ impl<'de> Visitor<'de> for Search<'_> {
 fn without_nulls(body: &[u8]) -> Option<Vec<u8>> {
     let mut document: Value = deep::from_slice(body).ok()?;
     replace_nulls(&mut document);
-    serde_json::to_vec(&document).ok()
+    Some(infallible::to_vec(&document))
 }
 
 fn replace_nulls(value: &mut Value) {

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use trireme_machinery::infallible;
 use trireme_machinery::labels::Selector;
 use trireme_machinery::quantity::Quantity;
 
@@ -124,8 +125,8 @@ pub fn is_prebound_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) 
 #[must_use]
 pub fn is_available_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let is_selected = |selector| {
-        let selector = serde_json::to_value(selector).ok().and_then(|value| Selector::from_label_selector(&value).ok());
-        selector.is_some_and(|selector| selector.matches(&volume.metadata.labels))
+        let selector = Selector::from_label_selector(&infallible::to_value(selector));
+        selector.is_ok_and(|selector| selector.matches(&volume.metadata.labels))
     };
     volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none())
         && volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Available"))

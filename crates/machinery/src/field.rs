@@ -166,6 +166,7 @@ pub fn aggregate(errors: &[impl fmt::Display]) -> String {
     }
 }
 
+/// Callers outside this workspace may pass any type, so a value without a JSON form is shown as null instead of panicking.
 fn value_of<T: Serialize + ?Sized>(value: &T) -> Option<Value> {
     Some(serde_json::to_value(value).unwrap_or_default())
 }

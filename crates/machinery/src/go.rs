@@ -102,7 +102,7 @@ pub fn json(value: &Value) -> String {
     marshal(value)
 }
 
-/// Like [`json`], for any serializable value, with its fields in order.
+/// Like [`json`], for any serializable value, with its fields in order. A value without a JSON form yields empty text.
 pub fn marshal(value: &impl Serialize) -> String {
     let unescaped = serde_json::to_string(value).unwrap_or_default();
     if !unescaped.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {

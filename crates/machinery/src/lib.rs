@@ -12,6 +12,7 @@
 //! - [`shard`]: the shard of an object.
 //! - [`placement`], [`resources`]: the nodes that a Pod may run on, and its resource requests.
 //! - [`path`], [`field`], [`status`], [`diff`]: errors and their messages.
+//! - [`infallible`]: serializations and constant patterns, which only a bug can make fail.
 //!
 //! Invariants: every message that a client can see is identical to Kubernetes' ([`go`] formats values as Go does); no
 //! input causes a panic.
@@ -28,6 +29,7 @@ pub mod field;
 pub mod fields;
 pub mod go;
 pub mod gvk;
+pub mod infallible;
 pub mod int_or_string;
 pub mod labels;
 pub mod meta;

@@ -5,6 +5,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use trireme_machinery::infallible;
 
 use crate::NodePool;
 
@@ -73,7 +74,7 @@ impl Backoffs {
     /// The value of the annotation, unless there is no entry.
     #[must_use]
     pub fn to_annotation(&self) -> Option<String> {
-        serde_json::to_string(self).ok().filter(|_| !self.0.is_empty())
+        if self.0.is_empty() { None } else { Some(infallible::to_string(self)) }
     }
 
     /// The entries whose wait has not ended.

@@ -9,6 +9,7 @@ use trireme_client::{
     Reconciler, Store,
 };
 use trireme_kinds::{Registry, custom, typing};
+use trireme_machinery::infallible;
 
 use crate::cluster::Cluster;
 
@@ -70,7 +71,7 @@ impl Reconciler for Policies {
             return Ok(Action::Done);
         };
         let generation = policy.metadata.generation.unwrap_or_default();
-        let policy = serde_json::to_value(&*policy).unwrap_or_default();
+        let policy = infallible::to_value(&*policy);
         let kinds = self.kinds(&policy).await?;
         let applied = json!({
             "apiVersion": "admissionregistration.k8s.io/v1",

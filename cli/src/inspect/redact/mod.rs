@@ -21,7 +21,7 @@ use parking_lot::RwLock;
 use regex::{Captures, Regex};
 use serde_json::Value;
 use trireme_inspect::access::escape;
-use trireme_machinery::tree;
+use trireme_machinery::{infallible, tree};
 
 pub(crate) use self::redactor::Redactor;
 use self::{dictionary::Dictionary, names::Names};
@@ -39,7 +39,7 @@ const SENSITIVE: &str = "(?:passw(?:or)?d|passphrase|[-_.]pass|[-_.]pwd|secret|t
     |(?:api|access|secret|private|signing|encryption|license|master)[-_.]?key|key-data)";
 
 static SENSITIVE_NAME: LazyLock<Regex> =
-    LazyLock::new(|| compile(&format!("(?i-u)(?:{SENSITIVE}|^pass|^auth|authorization|_key)$")));
+    LazyLock::new(|| infallible::regex(&format!("(?i-u)(?:{SENSITIVE}|^pass|^auth|authorization|_key)$")));
 /// The last group that matches is the credential.
 static CREDENTIAL: LazyLock<Regex> = LazyLock::new(|| {
     let value = r#"(?:\\"([^"]+?)\\"|"((?:[^"\\\n]|\\.)+)"|'([^'\n]+)'|([^\s"'\\{\[][^\s"']*))"#;
@@ -57,13 +57,8 @@ static CREDENTIAL: LazyLock<Regex> = LazyLock::new(|| {
         &format!(r#"(?:(?i-u:{SENSITIVE})|"auth)\\?["']?[ \t]*[:=][ \t]*{value}"#),
         &format!(r"--[a-z-]*?(?i-u:{SENSITIVE}) {value}"),
     ];
-    compile(&patterns.join("|"))
+    infallible::regex(&patterns.join("|"))
 });
-
-#[allow(clippy::expect_used, reason = "the patterns are constants, which the tests compile")]
-fn compile(pattern: &str) -> Regex {
-    Regex::new(pattern).expect("invalid pattern")
-}
 
 /// Whether a field or variable of this name holds a credential. One named `secret` usually names a Secret.
 pub(crate) fn is_sensitive(name: &str) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::mpsc;
+use trireme_machinery::infallible;
 use trireme_service::backoff::Backoff;
 use trireme_telemetry::Cause;
 
@@ -80,6 +81,19 @@ pub(super) enum WatchEvent {
     Progress(i64),
 }
 
+impl WatchEvent {
+    /// The revision that the watch has reached with this event.
+    pub(super) fn revision(&self) -> i64 {
+        match self {
+            Self::Written(object) | Self::Deleted(object) => match object {
+                Decoded::Object(entry) => entry.revision,
+                Decoded::Invalid { revision, .. } => *revision,
+            },
+            Self::Bookmark(revision) | Self::Progress(revision) => *revision,
+        }
+    }
+}
+
 /// The stages of a watch, in order.
 pub(super) enum WatchUpdate {
     /// The watch is open. Holds the handle that requests progress, if the transport has one.
@@ -94,7 +108,7 @@ impl Reflector {
         request.metadata_only = self.metadata_only;
         let mut selection = self.selection.clone();
         selection.shard_selector = shard_revisions.selector(shards).map(|selector| selector.to_string());
-        request.options = serde_json::to_value(selection).unwrap_or_default();
+        request.options = infallible::to_value(selection);
         request
     }
 
@@ -141,32 +155,42 @@ impl Reflector {
         Ok(Listing { shards: shards.to_vec(), revision: list.revision, objects })
     }
 
-    /// Watches the listed shards from their revision, until the watch ends.
+    /// Watches the listed shards from their revision, and sends the decoded events to the actor until the watch ends.
     pub(super) fn watch(
         self: Arc<Self>,
         shard_revisions: &ShardRevisions,
         updates: mpsc::Sender<WatchUpdate>,
     ) -> impl Future<Output = Result<(), Error>> + use<> {
+        // The request is built at once, because the future cannot borrow the actor's state.
         let shards: Vec<ShardEpoch> = shard_revisions.shards().collect();
         let mut request = self.request("watch", shard_revisions, &shards);
         if let Some(options) = request.options.as_object_mut() {
             options.insert("resourceVersion".into(), json!(shard_revisions.revision().to_string()));
             options.insert("allowWatchBookmarks".into(), json!(true));
+            // As in client-go, the timeout is random, so that watches which began together are not reopened together.
             options.insert("timeoutSeconds".into(), json!(rand::random_range(300..600)));
         }
+
+        // Errors of `send` are ignored: they mean that the actor has dropped this watch.
         async move {
             let mut stream = self.client.watch(&request).await?;
             let _ = updates.send(WatchUpdate::Opened(stream.progress.take())).await;
+
+            // Events that have arrived together become one message, and so one new snapshot.
             let mut received = Vec::new();
             while stream.events.recv_many(&mut received, MAX_BATCH_SIZE).await > 0 {
                 // An error is the last item of a stream. The events before it are still delivered.
-                let failure = received.pop_if(|item| item.is_err()).transpose();
-                let events: Vec<_> =
-                    std::mem::take(&mut received).into_iter().flatten().map(|event| self.decode_event(event)).collect();
+                let failure = received.pop_if(|item| item.is_err());
+
+                let batch = std::mem::take(&mut received).into_iter().flatten();
+                let events: Vec<_> = batch.map(|event| self.decode_event(event)).collect();
                 if !events.is_empty() {
                     let _ = updates.send(WatchUpdate::Events(events)).await;
                 }
-                failure?;
+
+                if let Some(Err(error)) = failure {
+                    return Err(error);
+                }
             }
             Ok(())
         }
@@ -175,6 +199,7 @@ impl Reflector {
     fn decode_event(&self, event: RawEvent) -> WatchEvent {
         match event {
             RawEvent::Added(raw) | RawEvent::Modified(raw) => match self.decode(&raw) {
+                // An earlier version may be in the cache, and must leave it now that the informer's filter rejects it.
                 object if self.is_excluded(&object) => WatchEvent::Deleted(object),
                 object => WatchEvent::Written(object),
             },

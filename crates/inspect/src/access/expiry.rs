@@ -5,6 +5,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use kube::config::AuthInfo;
 use serde_json::Value;
+use trireme_machinery::infallible;
 use x509_parser::pem::Pem;
 
 /// The credential that has expired, and when.
@@ -23,7 +24,7 @@ fn certificate_expiry(user: &AuthInfo) -> Option<Timestamp> {
 /// The token's expiry, if it is a JWT. The token is not verified; the API server does that.
 fn token_expiry(user: &AuthInfo) -> Option<Timestamp> {
     // The type hides the token, so that it is not printed by accident.
-    let token = serde_json::to_value(user).ok()?["token"].as_str()?.to_owned();
+    let token = infallible::to_value(user)["token"].as_str()?.to_owned();
     let payload = URL_SAFE_NO_PAD.decode(token.trim().split('.').nth(1)?).ok()?;
     let claims: Value = serde_json::from_slice(&payload).ok()?;
     Timestamp::from_second(claims["exp"].as_i64()?).ok()

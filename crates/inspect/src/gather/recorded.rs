@@ -55,12 +55,12 @@ pub(super) async fn changed(
 
 pub(super) async fn changes(api: &Api, target: &Target<'_>) -> Result<Value, Outcome> {
     let history = history::history(api, target, &[("skipStatus", "true"), ("limit", MAX_CHANGES)]).await?;
-    Ok(serde_json::to_value(history).unwrap_or_default())
+    Ok(trireme_machinery::infallible::to_value(history))
 }
 
 pub(super) async fn changes_with_status(api: &Api, target: &Target<'_>) -> Result<Value, Outcome> {
     let history = history::history(api, target, &[("limit", MAX_CHANGES_WITH_STATUS)]).await?;
-    Ok(serde_json::to_value(history).unwrap_or_default())
+    Ok(trireme_machinery::infallible::to_value(history))
 }
 
 pub(super) async fn version(api: &Api, target: &Target<'_>, at: Timestamp) -> Result<Option<Value>, Outcome> {
@@ -80,11 +80,11 @@ pub(super) async fn requests(api: &Api, user: &str, namespace: &str, since: Time
         Err(Outcome::Refused(status)) if status.code == 403 => history::audit_log(api, namespace, &query).await,
         log => log,
     };
-    Ok(serde_json::to_value(log?.records).unwrap_or_default())
+    Ok(trireme_machinery::infallible::to_value(log?.records))
 }
 
 pub(super) async fn webhook_calls(api: &Api, trace: &str) -> Result<Value, Outcome> {
     let mut spans = history::trace(api, trace).await?.spans;
     spans.retain(|span| span.name == "admit.webhook");
-    Ok(serde_json::to_value(spans).unwrap_or_default())
+    Ok(trireme_machinery::infallible::to_value(spans))
 }

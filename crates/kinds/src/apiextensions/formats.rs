@@ -5,13 +5,13 @@ use std::sync::LazyLock;
 
 use jiff::civil::Date;
 use regex::Regex;
-use trireme_machinery::names;
+use trireme_machinery::{infallible, names};
 
 /// Whether a string matches a pattern, which is compiled once.
 macro_rules! is_match {
     ($text:expr, $pattern:expr) => {{
-        static PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new($pattern).ok());
-        PATTERN.as_ref().is_some_and(|pattern| pattern.is_match($text))
+        static PATTERN: LazyLock<Regex> = LazyLock::new(|| infallible::regex($pattern));
+        PATTERN.is_match($text)
     }};
 }
 
@@ -55,14 +55,14 @@ pub(super) fn is_in_range(ty: &str, format: &str, number: f64) -> bool {
 
 /// Parses a duration in Go's or Scala's notation (`3 days`, `1w2d`) into nanoseconds.
 pub(super) fn parse_duration(text: &str) -> Option<i64> {
-    static TERM: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([0-9]+)\s*([A-Za-zµ]+)").ok());
+    static TERM: LazyLock<Regex> = LazyLock::new(|| infallible::regex(r"([0-9]+)\s*([A-Za-zµ]+)"));
     let nanos = |term: regex::Captures<'_>| {
         let unit = term[2].to_ascii_lowercase();
         let (.., unit_nanos) =
             UNITS.iter().find(|(symbols, name, _)| symbols.contains(&&*unit) || unit.starts_with(name))?;
         Some(term[1].parse::<i64>().ok()?.saturating_mul(*unit_nanos))
     };
-    let as_scala = || TERM.as_ref()?.captures_iter(text).filter_map(nanos).reduce(i64::saturating_add);
+    let as_scala = || TERM.captures_iter(text).filter_map(nanos).reduce(i64::saturating_add);
     trireme_machinery::duration::parse(text).ok().or_else(as_scala)
 }
 

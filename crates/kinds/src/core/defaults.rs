@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use serde_json::{Value, json};
+use trireme_machinery::infallible;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::schema::DefaultFn;
 
@@ -122,15 +123,15 @@ fn pull_policy(image: &str) -> &'static str {
 
 /// The tag of an image reference: `latest` if it has neither tag nor digest, and `None` if it is invalid.
 fn image_tag(image: &str) -> Option<String> {
-    static REFERENCE: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    static REFERENCE: LazyLock<Regex> = LazyLock::new(|| {
         let domain = r"(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])";
         let host = format!(r"(?:{domain}(?:\.{domain})*|\[(?:[a-fA-F0-9:]+)\])(?::[0-9]+)?");
         let part = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*";
         let name = format!("(?:{host}/)?{part}(?:/{part})*");
         let digest = r"[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}";
-        Regex::new(&format!(r"^{name}(?::(\w[\w.-]{{0,127}}))?(@{digest})?$")).ok()
+        infallible::regex(&format!(r"^{name}(?::(\w[\w.-]{{0,127}}))?(@{digest})?$"))
     });
-    let found = REFERENCE.as_ref()?.captures(image)?;
+    let found = REFERENCE.captures(image)?;
     // 64 hexadecimal digits alone are an image ID, not a name.
     if image.len() == 64 && image.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::set::{Element, Set};
+use crate::infallible;
 
 /// Serializes a set: `{"f:spec":{"f:replicas":{}}}`. A member that also has children is marked with a dot.
 pub(super) fn write(set: &Set) -> Value {
@@ -112,7 +113,7 @@ fn encode_element(element: &Element) -> String {
             let mut key = String::with_capacity(64);
             key.push_str("k:{");
             for (index, (name, value)) in pairs.iter().enumerate() {
-                let name = serde_json::to_string(name).unwrap_or_default();
+                let name = infallible::to_string(name);
                 key.extend([if index == 0 { "" } else { "," }, &name, ":", value]);
             }
             key + "}"

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use trireme_kinds::quota::is_best_effort;
 use trireme_kinds::{Context, Kind};
 use trireme_machinery::status::Status;
-use trireme_machinery::{field, meta};
+use trireme_machinery::{field, infallible, meta};
 
 use super::errors::unclassified_error;
 use super::namespace::Namespaces;
@@ -103,7 +103,7 @@ pub(super) fn merge_tolerations(existing: &Value, extra: Vec<Value>) -> Vec<Valu
 /// Converts tolerations to JSON, omitting empty fields.
 fn to_json(tolerations: Vec<ApiToleration>) -> Vec<Value> {
     let convert = |toleration: ApiToleration| {
-        let mut value = serde_json::to_value(toleration).unwrap_or_default();
+        let mut value = infallible::to_value(toleration);
         if let Value::Object(fields) = &mut value {
             fields.retain(|_, value| value != "");
         }

@@ -8,7 +8,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
-use trireme_machinery::{time, tree};
+use trireme_machinery::{infallible, time, tree};
 
 use super::attributes::{Attributes, Selectors, Verdict};
 use super::authenticator::{Authenticator, add_authenticated_group};
@@ -100,7 +100,7 @@ impl Reviews {
         let (mut resources, mut urls) = (Vec::new(), Vec::new());
         let Rules { rules, mut errors, incomplete } = self.authorizer.rules_for(&context.user, namespace);
         for rule in &rules {
-            let value = serde_json::to_value(rule).unwrap_or_default();
+            let value = infallible::to_value(rule);
             let pick = |fields: &[&str]| {
                 let entries = fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
                 Value::Object(entries.collect())

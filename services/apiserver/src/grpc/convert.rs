@@ -174,7 +174,7 @@ pub(super) fn answer(Completion { context, outcome }: Completion, metadata_only:
             response.code = u32::from(object.code);
         }
         ApiResponse::Status(status) => {
-            response.body = serde_json::to_vec(&*status).unwrap_or_default().into();
+            response.body = trireme_machinery::infallible::to_vec(&*status).into();
             response.revision = context.written_revision();
         }
         ApiResponse::List(list) => {
@@ -227,7 +227,7 @@ pub(super) fn grpc_status(status: &Status) -> tonic::Status {
     };
     // gRPC metadata holds one line of text. The full message is in the details.
     let message: String = status.message.chars().take(200).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    tonic::Status::with_details(code, message, serde_json::to_vec(status).unwrap_or_default().into())
+    tonic::Status::with_details(code, message, trireme_machinery::infallible::to_vec(status).into())
 }
 
 #[cfg(test)]

@@ -203,7 +203,7 @@ fn event(watcher: &Watcher, id: u64, item: &WatchItem, metadata_only: bool) -> a
 const INITIAL_EVENTS_END: &[u8] = br#"{"metadata":{"annotations":{"k8s.io/initial-events-end":"true"}}}"#;
 
 fn error_event(id: u64, status: &Status) -> api::WatchEvent {
-    let object = serde_json::to_vec(status).unwrap_or_default().into();
+    let object = trireme_machinery::infallible::to_vec(status).into();
     api::WatchEvent { id, r#type: Type::Error.into(), object, ..api::WatchEvent::default() }
 }
 

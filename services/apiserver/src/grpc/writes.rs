@@ -10,6 +10,7 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use trireme_machinery::infallible;
 use trireme_machinery::status::Status;
 use trireme_proto::trireme::writes::v1::{MAX_WRITES_IN_FLIGHT, Outcome, Write};
 use trireme_service::tasks;
@@ -97,7 +98,7 @@ fn outcome(Finished { id, metadata_only, result }: Finished) -> Outcome {
     outcome.id = id;
     match result.and_then(|completion| convert::answer(completion, metadata_only)) {
         Ok(answer) => outcome.answer = Some(answer),
-        Err(status) => outcome.status = serde_json::to_vec(&status).unwrap_or_default().into(),
+        Err(status) => outcome.status = infallible::to_vec(&status).into(),
     }
     outcome
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use trireme_machinery::codec::deep;
+use trireme_machinery::infallible;
 
 /// Encoded values by their key.
 #[derive(Debug, Default, Serialize)]
@@ -18,10 +19,7 @@ pub(super) struct EncodedMap(BTreeMap<String, Box<RawValue>>);
 impl EncodedMap {
     /// Adds a part, or replaces it.
     pub(super) fn put(&mut self, key: String, part: &Value) {
-        // Encoding cannot fail, because all keys are strings.
-        if let Ok(text) = to_raw_value(part) {
-            self.0.insert(key, text);
-        }
+        self.0.insert(key, infallible::serialized(to_raw_value(part)));
     }
 
     /// Adds a part unless it exists.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 use trireme_kinds::Kind;
+use trireme_machinery::infallible;
 use trireme_machinery::meta;
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
@@ -102,7 +103,7 @@ impl Objects for Engine {
             self.delete_object(context, &target_of(kind, namespace, name), &options, RunAdmission::No).await?;
         Ok(match deleted {
             Deleted::Object(body) => body.value(),
-            Deleted::Status(status) => serde_json::to_value(*status).unwrap_or_default(),
+            Deleted::Status(status) => infallible::to_value(*status),
         })
     }
 

@@ -120,7 +120,7 @@ impl ObjectBody {
         match self {
             Self::Stored(stored) => stored.encode_without_managed_fields(),
             Self::Value(object) => {
-                serde_json::to_vec(&Trimmed { object, without: &["managedFields"] }).unwrap_or_default().into()
+                trireme_machinery::infallible::to_vec(&Trimmed { object, without: &["managedFields"] }).into()
             }
         }
     }

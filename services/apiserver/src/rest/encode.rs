@@ -140,7 +140,7 @@ fn pretty(value: &Value) -> String {
     if limits::reaches_depth(value, MAX_PRETTY_DEPTH) {
         return value.to_string();
     }
-    let to_pretty = |value: &Value| serde_json::to_string_pretty(value).unwrap_or_default();
+    let to_pretty = |value: &Value| trireme_machinery::infallible::serialized(serde_json::to_string_pretty(value));
     let Value::Object(map) = value else { return to_pretty(value) };
     const LEADING_KEYS: [&str; 3] = ["kind", "apiVersion", "metadata"];
     let first = LEADING_KEYS.iter().filter_map(|key| map.get_key_value(*key));

@@ -122,7 +122,7 @@ fn status_response(context: &Context, status: &Status, encoding: &Encoding) -> H
     let code = if status.code == 0 { 200 } else { status.code };
     let mut response = builder(context, code);
     set_retry_after(&mut response, status);
-    let value = serde_json::to_value(status).unwrap_or_default();
+    let value = trireme_machinery::infallible::to_value(status);
     response.content_type(encoding.format.media_type()).body(encode::value(&value, encoding))
 }
 

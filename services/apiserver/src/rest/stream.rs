@@ -123,7 +123,7 @@ fn write_event(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, fir
             ("BOOKMARK", encode::event_object(&watcher.kind, object, options, mem::take(first)))
         }
         WatchItem::Error(status) => {
-            ("ERROR", encode::event_value(&serde_json::to_value(status).unwrap_or_default(), options))
+            ("ERROR", encode::event_value(&trireme_machinery::infallible::to_value(status), options))
         }
         WatchItem::Progress(_) => return,
     };

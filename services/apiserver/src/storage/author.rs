@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use trireme_machinery::infallible;
 
 use super::txn::Change;
 use crate::types::Context;
@@ -30,6 +31,6 @@ pub(crate) fn attribution_write(context: &Context, traceparent: Option<String>) 
         time_micros: jiff::Timestamp::now().as_microsecond(),
         traceparent,
     };
-    let value = Bytes::from(serde_json::to_vec(&author).unwrap_or_default());
+    let value = Bytes::from(infallible::to_vec(&author));
     Change { key: KEY.to_owned(), expected_revision: None, value: Some(value), lease: 0, cause: None }
 }

@@ -125,14 +125,13 @@ fn write_json(out: &mut Vec<u8>, value: &Value) {
             }
             out.push(b']');
         }
-        // Writing to memory cannot fail.
-        other => _ = serde_json::to_writer(out, other),
+        other => trireme_machinery::infallible::serialized(serde_json::to_writer(out, other)),
     }
 }
 
 pub(super) fn write_string(out: &mut Vec<u8>, text: &str) {
     if needs_escapes(text.as_bytes()) {
-        let _ = serde_json::to_writer(out, text);
+        trireme_machinery::infallible::serialized(serde_json::to_writer(out, text));
         return;
     }
     out.push(b'"');

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde_json::{Value, json};
 use trireme_client::{Object, TypedResource};
+use trireme_machinery::infallible;
 
 use super::{hash, owner};
 
@@ -40,7 +41,7 @@ pub(crate) fn hash_of(meta: &ObjectMeta) -> &str {
 
 /// The template as a revision stores it: a patch that restores it.
 pub(crate) fn data(template: &PodTemplateSpec) -> Value {
-    let mut template = serde_json::to_value(template).unwrap_or_default();
+    let mut template = infallible::to_value(template);
     if let Some(fields) = template.as_object_mut() {
         fields.insert("$patch".to_owned(), json!("replace"));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{self, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::{Client, DeleteParams, Error, EventRecorder, EventType, Object, TypedResource};
+use trireme_machinery::infallible;
 
 use super::{effects, names, owner};
 use crate::common::requests::run_all;
@@ -45,9 +46,9 @@ struct EncodedPod {
 
 impl EncodedPod {
     fn new(pod: &v1::Pod) -> Self {
-        // Every Pod has a JSON representation.
-        let json = trireme_codecs::encode(pod).ok().and_then(|json| String::from_utf8(json).ok());
-        Self { name: pod.metadata.name.clone().unwrap_or_default(), json: json.unwrap_or_default() }
+        let bytes = infallible::serialized(trireme_codecs::encode(pod));
+        let json = infallible::serialized(String::from_utf8(bytes));
+        Self { name: pod.metadata.name.clone().unwrap_or_default(), json }
     }
 }
 

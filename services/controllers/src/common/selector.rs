@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use trireme_machinery::infallible;
 use trireme_machinery::labels::Selector;
 
 /// Converts a typed selector. An invalid one matches nothing.
 pub(crate) fn from_typed(selector: &LabelSelector) -> Selector {
-    serde_json::to_value(selector)
-        .ok()
-        .and_then(|value| Selector::from_label_selector(&value).ok())
-        .unwrap_or_else(Selector::nothing)
+    Selector::from_label_selector(&infallible::to_value(selector)).unwrap_or_else(|_| Selector::nothing())
 }
 
 /// Whether the selector is empty, and so matches everything.

@@ -7,6 +7,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
+use trireme_machinery::infallible;
 
 use crate::common::{hash, owner};
 
@@ -45,7 +46,7 @@ pub(super) fn by_age(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     remove_hash(&mut template);
-    hash::without_empty(serde_json::to_value(&template).unwrap_or_default())
+    hash::without_empty(infallible::to_value(&template))
 }
 
 fn remove_hash(template: &mut PodTemplateSpec) {

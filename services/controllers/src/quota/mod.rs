@@ -24,6 +24,7 @@ use trireme_client::{
     Reconciler, Store,
 };
 use trireme_kinds::quota::{Evaluator, EvaluatorContext};
+use trireme_machinery::infallible;
 use trireme_machinery::resources::{self, Resources};
 
 use crate::cluster::Cluster;
@@ -99,7 +100,7 @@ impl EvaluatorContext for Quotas {
 
     fn pod(&self, namespace: &str, name: &str) -> Option<Value> {
         let pod = self.sources.devices.as_ref()?.pods.store().find(namespace, name)?;
-        serde_json::to_value(&*pod).ok().map(crate::common::hash::without_empty)
+        Some(crate::common::hash::without_empty(infallible::to_value(&*pod)))
     }
 }
 

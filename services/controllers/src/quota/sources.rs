@@ -14,6 +14,7 @@ use serde_json::Value;
 use trireme_client::{ApiResource, Cacheable, Change, Client, Controller, Discovery, Informer, ServedResource, Store};
 use trireme_kinds::quota::{self, Evaluator, EvaluatorContext};
 use trireme_machinery::gvk::GroupResource;
+use trireme_machinery::infallible;
 use trireme_machinery::resources::Resources;
 
 use super::cached::{CachedQuota, CountedObject};
@@ -236,7 +237,7 @@ fn count_only<K: Cacheable>(evaluator: Evaluator, informer: Informer<K>) -> Arc<
 }
 
 fn to_value<K: Serialize>(object: &K) -> Value {
-    crate::common::hash::without_empty(serde_json::to_value(object).unwrap_or_default())
+    crate::common::hash::without_empty(infallible::to_value(object))
 }
 
 /// Whether a Pod has terminated, got a deadline, or was resized.

@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::core::v1::{Container, ContainerPort, LifecycleHandler, Pod};
 use std::collections::HashMap;
+use trireme_machinery::infallible;
 
 pub use crate::compat::cri_names::*;
 
@@ -74,15 +75,11 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u3
     if let Some(seconds) = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) {
         annotations.insert(TERMINATION_GRACE.to_owned(), seconds.to_string());
     }
-    if let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref())
-        && let Ok(json) = serde_json::to_string(handler)
-    {
-        annotations.insert(PRE_STOP.to_owned(), json);
+    if let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref()) {
+        annotations.insert(PRE_STOP.to_owned(), infallible::to_string(handler));
     }
-    if let Some(ports) = container.ports.as_ref().filter(|ports| !ports.is_empty())
-        && let Ok(json) = serde_json::to_string(ports)
-    {
-        annotations.insert(PORTS.to_owned(), json);
+    if let Some(ports) = container.ports.as_ref().filter(|ports| !ports.is_empty()) {
+        annotations.insert(PORTS.to_owned(), infallible::to_string(ports));
     }
     annotations
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use futures::TryStreamExt as _;
 use trireme_history::{Span, sort_spans};
+use trireme_machinery::infallible;
 
 use super::sql::Param;
 use super::{Db, Table, with_timeout};
@@ -21,7 +22,7 @@ pub(crate) struct SpanRow {
 
 impl SpanRow {
     pub(crate) fn new(trace_id: String, spans: &[Span]) -> Self {
-        let data = lz4_flex::compress_prepend_size(&serde_json::to_vec(spans).unwrap_or_default());
+        let data = lz4_flex::compress_prepend_size(&infallible::to_vec(spans));
         Self { trace_id, count: spans.len() as u64, data }
     }
 }

@@ -21,6 +21,7 @@ pub use storage::Storage;
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use trireme_machinery::infallible;
 use trireme_machinery::labels::Selector;
 
 /// Labels of an object.
@@ -37,8 +38,7 @@ pub(crate) fn no_labels() -> &'static LabelMap {
 /// Parses a `LabelSelector`. A missing or malformed one matches nothing.
 pub(crate) fn selector(selector: Option<&LabelSelector>) -> Selector {
     selector
-        .and_then(|selector| serde_json::to_value(selector).ok())
-        .and_then(|value| Selector::from_label_selector(&value).ok())
+        .and_then(|selector| Selector::from_label_selector(&infallible::to_value(selector)).ok())
         .unwrap_or_else(Selector::nothing)
 }
 

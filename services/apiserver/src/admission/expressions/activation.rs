@@ -5,6 +5,7 @@ use tokio::time::Instant;
 use trireme_cel::{Interrupt, Meter, Value, from_json, limit};
 use trireme_kinds::Kind;
 use trireme_machinery::gvk::GroupVersionKind;
+use trireme_machinery::infallible;
 
 use super::access;
 use crate::admission::Attributes;
@@ -114,5 +115,5 @@ impl Activation {
 }
 
 fn request(attributes: &Attributes<'_>, resource: &Kind, kind: &GroupVersionKind) -> Value {
-    from_json(&serde_json::to_value(Request::new(attributes, resource, kind)).unwrap_or_default())
+    from_json(&infallible::to_value(Request::new(attributes, resource, kind)))
 }

@@ -8,6 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use trireme_machinery::gvk::GroupVersionKind;
+use trireme_machinery::infallible;
 use trireme_machinery::status::Status;
 
 use super::super::Attributes;
@@ -119,7 +120,7 @@ pub(super) fn build(
             old_object: objects.old.as_deref(),
         },
     };
-    serde_json::to_vec(&review).unwrap_or_default()
+    infallible::to_vec(&review)
 }
 
 // === impl ReviewResponse ===

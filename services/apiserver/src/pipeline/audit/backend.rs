@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::event::Event;
 use super::queue::Queue;
 use crate::config::{AuditMode, BackendOptions};
+use trireme_machinery::infallible;
 use trireme_service::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
@@ -137,7 +138,7 @@ impl Destination {
     }
 
     fn encode(self, event: &Event) -> Vec<u8> {
-        let item = serde_json::to_vec(event).unwrap_or_default();
+        let item = infallible::to_vec(event);
         match self {
             Self::Log => [LOG_LINE_START, item.get(1..).unwrap_or_default(), b"\n"].concat(),
             Self::Webhook => item,

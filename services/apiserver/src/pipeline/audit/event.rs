@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use trireme_machinery::codec::footprint::{self, Footprint};
 use trireme_machinery::codec::{self, Format};
+use trireme_machinery::infallible;
 use trireme_machinery::status::Status;
 use trireme_machinery::time;
 
@@ -176,7 +177,7 @@ fn response_status(outcome: &Result<ApiResponse, Status>, code: u16) -> Value {
         Ok(ApiResponse::Status(status)) => status,
         Ok(_) => return json!({"metadata": {}, "code": code}),
     };
-    let mut value = serde_json::to_value(status).unwrap_or_default();
+    let mut value = infallible::to_value(status);
     if let Some(fields) = value.as_object_mut() {
         fields.remove("kind");
         fields.remove("apiVersion");
@@ -212,8 +213,8 @@ fn request_object(context: &Context, request: &Request) -> Option<Value> {
 /// The response object; `None` for a watch or a response that is not an object.
 fn response_object(outcome: &Result<ApiResponse, Status>, omit_managed_fields: bool) -> Option<Value> {
     let mut object = match outcome {
-        Err(status) => return serde_json::to_value(status).ok(),
-        Ok(ApiResponse::Status(status)) => return serde_json::to_value(status).ok(),
+        Err(status) => return Some(infallible::to_value(status)),
+        Ok(ApiResponse::Status(status)) => return Some(infallible::to_value(status)),
         Ok(ApiResponse::Object(response)) => response.object.value(),
         Ok(ApiResponse::List(list)) => {
             let mut list = list.value();

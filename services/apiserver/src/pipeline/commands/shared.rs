@@ -43,7 +43,7 @@ impl Engine {
                 let Ok(others) = serde_json::from_slice(&stored.value) else { return Ok(None) };
                 whole.merge(others);
             }
-            let value = serde_json::to_vec(&whole).unwrap_or_default().into();
+            let value = trireme_machinery::infallible::to_vec(&whole).into();
             let added = put(value, stored.map_or(0, |stored| stored.mod_revision)).run(&self.client, deadline).await?;
             if let Outcome::Written(revision) = added {
                 sleep(MERGE_DELAY).await;

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use trireme_machinery::field::{self, ErrorList};
+use trireme_machinery::infallible;
 
 use crate::check::JsonField;
 
@@ -29,12 +30,12 @@ pub(super) fn validate_iscsi(source: &JsonField<'_>, bad_prefix_detail: &str, er
 
 /// Validates an iSCSI node name.
 fn node_name_error<'a>(name: &str, bad_prefix_detail: &'a str) -> Option<&'a str> {
-    static NODE_NAME_REGEX: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    static NODE_NAME_REGEX: LazyLock<Regex> = LazyLock::new(|| {
         let iqn = r"iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|\s]+";
-        Regex::new(&format!("^({iqn}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$")).ok()
+        infallible::regex(&format!("^({iqn}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$"))
     });
     if !["iqn", "eui", "naa"].iter().any(|prefix| name.starts_with(prefix)) {
         return Some(bad_prefix_detail);
     }
-    (!NODE_NAME_REGEX.as_ref()?.is_match(name)).then_some("must be valid format")
+    (!NODE_NAME_REGEX.is_match(name)).then_some("must be valid format")
 }
