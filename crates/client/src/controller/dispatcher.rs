@@ -153,9 +153,11 @@ impl Handler<BeginTerms> for Dispatcher {
     type Result = Vec<Term>;
 
     fn handle(&mut self, BeginTerms(grants): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
-        let (controller, terms) = (self.executor.name, &mut self.backlog.terms);
+        let terms = &mut self.backlog.terms;
         let was_paused = terms.len() == 0;
         let started = grants.into_iter().map(|grant| terms.begin(grant)).collect();
+
+        let controller = self.executor.name;
         if was_paused {
             tracing::info!(controller, shards = terms.len(), workers = self.workers, "started reconciling");
         } else {
@@ -202,7 +204,11 @@ impl Handler<Input> for Dispatcher {
 
 impl Dispatcher {
     pub(super) fn spawn(executor: Executor, workers: usize, stopped: CancellationToken) -> Address<Self> {
-        let (name, executor, runtime) = (executor.name, Arc::new(executor), Handle::current());
+        let name = executor.name;
+        let executor = Arc::new(executor);
+        let runtime = Handle::current();
+
+        // The factory runs again after a panic, and the new actor then takes over its predecessor's backlog.
         let saved_backlog =
             Arc::new(Mutex::new(Backlog { terms: Terms::new(executor.sources.granularity), ..Backlog::default() }));
         let factory = move || Self {
@@ -252,31 +258,40 @@ impl Dispatcher {
         }
     }
 
-    /// Starts ready keys until all workers are busy, and sets the timers.
+    /// Runs after every message: starts ready keys until all workers are busy, and sets the timers for what remains.
     fn dispatch(&mut self) {
         while self.busy_workers < self.workers
-            && let Some((work, added)) = self.backlog.queue.pop()
+            && let Some((work, added_at)) = self.backlog.queue.pop()
         {
-            if let Some(term) = self.backlog.terms.get(&work.key).cloned() {
-                let queued = self.executor.clock.monotonic() - added;
-                self.metrics.queue_duration.record(queued);
-                self.start_task(work, term, queued);
-            } else {
-                // It was requeued by a reconciliation that outlived its term.
+            // A key runs only during a term: while this process holds its shard, and the informers have synced that.
+            let Some(term) = self.backlog.terms.get(&work.key).cloned() else {
+                // A reconciliation that outlived its term has requeued it. The shard's next term queues all its keys.
                 self.backlog.queue.forget(&work.key);
                 self.backlog.queue.done(&work.key);
-            }
+                continue;
+            };
+
+            let time_in_queue = self.executor.clock.monotonic() - added_at;
+            self.metrics.queue_duration.record(time_in_queue);
+            self.start_task(work, term, time_in_queue);
         }
         self.metrics.depth.set(self.backlog.queue.depth() as f64);
+
+        // Delays are in the cluster's time, which a test can move ahead of the real time that timers use.
         self.next_due.set(self.backlog.queue.next_due().map(|due| due - self.executor.clock.offset()));
+
+        // The age of unfinished work is exported periodically, as long as there is any.
         if !self.backlog.in_flight.is_empty() {
             self.next_sample.start(SAMPLE_PERIOD);
         }
-        // One long reconciliation is no stall, unless other keys wait for its worker.
+
+        // The controller can count as stalled only while keys wait, for a worker or for the informers. One long
+        // reconciliation is no stall. A key in flight that has no worker waits for the informers to see its writes.
         let awaits_informers = self.is_syncing || self.backlog.in_flight.len() > self.busy_workers;
         self.stall.set_waiting(awaits_informers || self.backlog.queue.ready_count() > 0);
     }
 
+    /// Starts the reconciliation of a key, in a task on the service's runtime.
     fn start_task(&mut self, work: Work<ObjectKey>, term: Term, queued: Duration) {
         let Work { key, wakes: triggers } = work.clone();
         let job = Job {
@@ -286,23 +301,31 @@ impl Dispatcher {
             queued,
             progress: self.backlog.progress_tx.clone(),
         };
+
         let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
         let task = self.runtime.spawn(run.map(drop).boxed());
+
         self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });
         self.busy_workers += 1;
     }
 
-    /// Frees the key's worker, and requeues the key if the outcome calls for that.
+    /// Handles the end of a key's reconciler: frees its worker, and requeues the key if the outcome calls for that.
     fn on_reconciled(&mut self, key: &ObjectKey, outcome: Outcome) {
         let Backlog { queue, in_flight, .. } = &mut self.backlog;
+
+        // Only a task's first outcome counts. `release` reports another, in case the task has ended without one.
         let Some(triggers) = in_flight.get_mut(key).and_then(|entry| entry.reconciling.take()) else { return };
         self.busy_workers -= 1;
+
         let now = self.executor.clock.monotonic();
         match outcome {
             Outcome::Succeeded(action) => {
+                // Reset the key's backoff, and remember its intents, so that a later span does not choose them again.
                 queue.forget(key);
                 self.reactions.record(key, &triggers, now);
+
                 if let Action::RequeueAfter(delay) = action {
+                    // The delayed run continues the trace, unless this controller has spans only for real changes.
                     let triggers = if self.executor.skip_span_without_cause {
                         Triggers::default()
                     } else {
@@ -312,17 +335,21 @@ impl Dispatcher {
                     self.metrics.retries.increment(1);
                 }
             }
+            // The retry comes after a backoff, and keeps the causes, so that it appears in the same trace.
             Outcome::Failed => {
                 queue.retry(Work { key: key.clone(), wakes: triggers }, &self.executor.backoff, now);
                 self.metrics.retries.increment(1);
             }
+            // The shard was lost. Whichever worker acquires it queues all its keys.
             Outcome::Abandoned => {}
         }
     }
 
+    /// Handles the end of a key's task, after which the key may be reconciled again.
     fn release(&mut self, key: &ObjectKey) {
         // This has an effect only if the task ended without an outcome.
         self.on_reconciled(key, Outcome::Failed);
+
         if let Some(entry) = self.backlog.in_flight.remove(key) {
             self.metrics.work_duration.record(entry.started.elapsed());
         }

@@ -50,7 +50,7 @@ impl Participant for Enqueuer {
                 }
             }
             let activity = self.send(GetActivity).await;
-            let next_deadline = activity.next_deadline.filter(|_| self.delays == Some(Delays::Deadlines));
+            let next_deadline = if self.delays == Some(Delays::Deadlines) { activity.next_deadline } else { None };
             Activity { next_deadline, ..activity }
         })
     }
@@ -68,35 +68,52 @@ impl Participant for Enqueuer {
 }
 
 impl Enqueuer {
-    /// Runs until dropped.
+    /// Feeds the dispatcher with keys, and starts work in each shard that this worker acquires. Runs until dropped.
     pub(super) async fn run(self: Arc<Self>) {
+        // These tasks send the keys of changed objects, and those of resyncs.
         let mut tasks = self.spawn_tasks();
+
         let mut changes = self.sources.scope.changes();
         let mut holdings = self.sources.scope.holdings();
         loop {
-            let missing = self.send(SetHoldings(holdings.clone())).await;
-            let count = missing.len().max(1);
+            // The dispatcher stops work in the shards that were lost, and returns those in which none has begun.
+            let pending = self.send(SetHoldings(holdings.clone())).await;
+
+            // Work in a shard begins once the informers have listed its objects. Those that are ready together begin
+            // together, so that the keys are collected only once for them.
+            let count = pending.len().max(1);
             let syncing: FuturesUnordered<_> =
-                missing.into_iter().map(|grant| self.sources.wait_for_sync(grant)).collect();
+                pending.into_iter().map(|grant| self.sources.wait_for_sync(grant)).collect();
             let mut syncing = syncing.ready_chunks(count);
+
             tokio::select! {
                 Some(changed) = changes.next() => holdings = changed,
+                // The next round waits again for the other shards.
                 Some(synced) = syncing.next() => {
                     drop(syncing);
                     self.begin_terms(synced, &holdings, &mut tasks).await;
                 }
-                Some(result) = tasks.join_next() => if let Some(panic) = result.err().and_then(|e| e.try_into_panic().ok()) {
-                    std::panic::resume_unwind(panic);
-                },
+                // A panic in one of the controller's key functions would recur after any restart, so it is passed on.
+                Some(result) = tasks.join_next() => {
+                    if let Err(error) = result
+                        && let Ok(panic) = error.try_into_panic()
+                    {
+                        std::panic::resume_unwind(panic);
+                    }
+                }
             }
         }
     }
 
     fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
-        let (mut tasks, missed) = (JoinSet::new(), Arc::new(Notify::new()));
+        let mut tasks = JoinSet::new();
+
+        // A source notifies this if the controller was too slow for its events.
+        let missed = Arc::new(Notify::new());
         for source in &self.sources.all {
             tasks.spawn(self.clone().forward_changes(source.subscribe(&missed)).boxed());
         }
+
         tasks.spawn(self.clone().forward_external().boxed());
         tasks.spawn(self.clone().resync_on_missed_events(missed).boxed());
         if let Some(period) = self.resync {
@@ -105,23 +122,33 @@ impl Enqueuer {
         tasks
     }
 
-    /// Starts work under these leases, and queues all their keys.
+    /// Starts work under these newly acquired shard leases, and queues all their keys.
     async fn begin_terms(self: &Arc<Self>, grants: Vec<Grant>, holdings: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
         let terms = self.send(BeginTerms(grants)).await;
-        for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
-            for (index, source) in self.sources.all.iter().enumerate() {
-                if source.wait_for_sync(&self.sources.scope, term.grant).now_or_never().is_none() {
-                    tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()).boxed());
+
+        // A controller with a sync timeout may begin before all its informers have synced. The keys of those that have
+        // not are queued later, by a task for each.
+        if self.sources.sync_timeout.is_some() {
+            for term in &terms {
+                for (index, source) in self.sources.all.iter().enumerate() {
+                    let has_synced = source.wait_for_sync(&self.sources.scope, term.grant).now_or_never().is_some();
+                    if !has_synced {
+                        tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()).boxed());
+                    }
                 }
             }
         }
-        let batch = self.all_keys(Some(&KeyFilter::new(self.sources.granularity, holdings.clone(), &terms)));
+
+        // Nothing records what the shard's previous holder has left undone, so every key is reconciled once.
+        let filter = KeyFilter::new(self.sources.granularity, holdings.clone(), &terms);
+        let batch = self.all_keys(Some(&filter));
         self.send(EnqueueAcquired(batch.work.into())).await;
     }
 
     /// Queues the keys of a source that had not synced when the term began, once it has.
     async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, holdings: Arc<Holdings>) {
-        let (source, scope) = (&self.sources.all[index], &self.sources.scope);
+        let source = &self.sources.all[index];
+        let scope = &self.sources.scope;
         if term.ended.run_until_cancelled(source.wait_for_sync(scope, term.grant)).await.is_some() {
             let mut batch = Batch::default();
             let filter = KeyFilter::new(self.sources.granularity, holdings, &[term]);
@@ -130,10 +157,13 @@ impl Enqueuer {
         }
     }
 
+    /// Sends the dispatcher the keys that one informer's events map to.
     async fn forward_changes(self: Arc<Self>, mut batches: BoxStream<'static, Batch>) {
         let (flush, mut markers) = mpsc::channel(1);
         self.flushes.lock().push(flush);
+
         loop {
+            // Batches come first, so that a dropped marker shows that all earlier changes have been forwarded.
             tokio::select! {
                 biased;
                 batch = batches.next() => match batch {
