@@ -128,20 +128,26 @@ impl<'a> CycleState<'a> {
         }
     }
 
+    /// Runs the filters on the candidate nodes until enough of them have passed. Fails with the reasons if none has.
     fn search(
         &self,
         candidates: impl ExactSizeIterator<Item = &'a Arc<NodeInfo>> + Clone,
         results: &mut NodeResults,
         start: &mut usize,
     ) -> Result<Feasible<'a>, Box<Unschedulable>> {
-        let (local, shared): (Vec<_>, Vec<_>) = self.checks.iter().partition(|check| check.is_node_local);
+        // The result of a check that looks only at the node itself is cached in `results`, for equivalent Pods. Other
+        // checks, such as that of Pod affinity, depend on other nodes and always run.
+        let (node_local, cluster_wide): (Vec<_>, Vec<_>) = self.checks.iter().partition(|check| check.is_node_local);
+
+        // In a large cluster the search ends early. It starts where the last one ended, so that all nodes get a turn.
         let count = candidates.len();
-        let (offset, limit) = (*start % count.max(1), feasible_nodes_to_find(count));
+        let limit = feasible_nodes_to_find(count);
+        let offset = *start % count.max(1);
+
         let mut feasible = Feasible { nodes: Vec::with_capacity(limit), evaluated: 0 };
         for node in candidates.clone().skip(offset).chain(candidates.clone().take(offset)) {
             feasible.evaluated += 1;
-            let passes = |checks: &[&PluginCheck<'_>]| checks.iter().all(|entry| entry.check.passes(node));
-            if results.feasible.get_or_compute(node, || passes(&local)) && passes(&shared) {
+            if results.feasible.get_or_compute(node, || passes(&node_local, node)) && passes(&cluster_wide, node) {
                 feasible.nodes.push(node);
                 if feasible.nodes.len() == limit {
                     break;
@@ -149,6 +155,8 @@ impl<'a> CycleState<'a> {
             }
         }
         *start = (offset + feasible.evaluated) % count.max(1);
+
+        // The reasons are collected in a second pass, so that a successful search does not pay for them.
         if feasible.nodes.is_empty() { Err(self.diagnose(candidates)) } else { Ok(feasible) }
     }
 
@@ -198,6 +206,11 @@ impl<'a> CycleState<'a> {
     }
 }
 
+/// Whether a node passes all these checks.
+fn passes(checks: &[&PluginCheck<'_>], node: &NodeInfo) -> bool {
+    checks.iter().all(|entry| entry.check.passes(node))
+}
+
 /// Selects the node with the highest score.
 pub fn score<'a>(
     profile: &Profile,
@@ -230,19 +243,27 @@ pub(crate) fn total_scores_with_cache<'a>(
 ) -> Vec<i64> {
     let mut totals = vec![0; feasible.len()];
     if feasible.len() < 2 {
-        return totals;
+        return totals; // There is nothing to choose from.
     }
+
     let mut scores = Vec::with_capacity(feasible.len());
     for (position, (weight, plugin)) in profile.scores.iter().enumerate() {
+        // A plugin that has no preference for this Pod is skipped.
         let Some(scorer) = plugin.prepare(input, feasible) else { continue };
+
+        // Only a score that depends on nothing but its node can be cached.
         if plugin.is_node_local() {
             let cached = results.scores(position);
             scores.extend(feasible.iter().map(|node| cached.get_or_compute(node, || scorer.rate(node))));
         } else {
             scores.extend(feasible.iter().map(|node| scorer.rate(node)));
         }
+
+        // Each plugin brings its scores to a common scale, so that only the weights set the plugins apart.
         scorer.normalize(feasible, &mut scores);
-        totals.iter_mut().zip(scores.drain(..)).for_each(|(total, score)| *total += weight * score);
+        for (total, score) in totals.iter_mut().zip(scores.drain(..)) {
+            *total += weight * score;
+        }
     }
     totals
 }

@@ -19,57 +19,107 @@ use crate::preemption::{self, Victims};
 use crate::queue::QueuedPod;
 
 /// The node for a Pod, and the plugins' reservations on it.
-type Selection = (String, Vec<Box<dyn Reservation>>);
+struct Selection {
+    node: String,
+    reservations: Vec<Box<dyn Reservation>>,
+}
 
 /// Why no node was selected.
 enum NoNode {
-    /// None is feasible. Preemption or a plugin's writes may change that.
-    Unschedulable(Box<Unschedulable>, Option<Victims>, Option<Box<dyn Reservation>>),
+    /// None is feasible.
+    Unschedulable(Box<Unschedulable>, Remedy),
+    /// A plugin has failed, so it is not known whether any is.
     Error(String),
 }
 
+/// What may make an unschedulable Pod fit in a later attempt.
+enum Remedy {
+    /// Only a change in the cluster.
+    None,
+    /// Evicting Pods of lower priority from one node.
+    Preempt(Victims),
+    /// Releasing a ResourceClaim of the Pod, so that it can be allocated elsewhere.
+    Release(Box<dyn Reservation>),
+}
+
 impl Scheduler {
+    /// Tries once to find a node for a Pod. This only decides: the binding and any other writes are left to tasks.
     pub(super) fn attempt(&mut self, queued: QueuedPod) {
         let started = Instant::now();
         let start_time = SystemTime::now();
         let pod = queued.pod.clone();
+
         let span = self.span(&queued);
         let result = span.in_scope(|| self.select_node(&pod));
         metrics::histogram!("scheduler_scheduling_algorithm_duration_seconds").record(started.elapsed().as_secs_f64());
+
+        // In each case `waits` records in the Pod's trace what the Pod waits for, or that it no longer does.
         match result {
-            Ok((node, reservations)) => {
+            // The Pod counts as being on its node from now on, so the next Pod can be scheduled during its binding.
+            Ok(Selection { node, reservations }) => {
                 record_attempt("scheduled");
                 self.waits.unblock(&pod, &queued.wakes, start_time);
+
                 let _entered = span.entered();
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
                 self.reserve(queued, node, reservations, started);
             }
+
+            // No node fits, so the Pod waits for a change in the cluster.
+            Err(NoNode::Unschedulable(unschedulable, remedy)) => {
+                record_attempt("unschedulable");
+                self.record_attempt_duration("unschedulable", started);
+                self.on_unschedulable(queued, *unschedulable, remedy, span);
+            }
+
+            // A plugin has failed. That may pass without any change, so the Pod is tried again after a backoff.
             Err(NoNode::Error(message)) => {
                 record_attempt("error");
                 self.record_attempt_duration("error", started);
                 span.fail(message.clone());
                 tracing::debug!(pod = %pod.key(), "{message}");
+
                 self.waits.block(&pod, &queued.wakes, waits::SCHEDULING, message.clone());
                 span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, message, None));
                 self.queue.requeue_after_error(queued, Instant::now());
             }
-            Err(NoNode::Unschedulable(unschedulable, victims, release)) => {
-                record_attempt("unschedulable");
-                self.record_attempt_duration("unschedulable", started);
-                let message = unschedulable.to_string();
-                span.fail(message.clone());
-                tracing::debug!(pod = %pod.key(), "{message}");
-                let reason = waits::reason_for(unschedulable.plugins.iter().copied());
-                self.waits.block(&pod, &queued.wakes, reason, message.clone());
-                if let Some(victims) = &victims {
-                    self.cache.nominate(pod.clone(), &victims.node);
-                }
-                let _entered = span.entered();
-                self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
-                release.into_iter().for_each(|release| self.post_filter(&pod, release));
-                self.queue.add_unschedulable(queued, unschedulable.plugins, Instant::now());
+        }
+    }
+
+    /// Reports a Pod that fits on no node, starts the remedy if there is one, and sets the Pod aside.
+    fn on_unschedulable(
+        &mut self,
+        queued: QueuedPod,
+        unschedulable: Unschedulable,
+        remedy: Remedy,
+        span: tracing::Span,
+    ) {
+        let pod = &queued.pod;
+        let message = unschedulable.to_string();
+        span.fail(message.clone());
+        tracing::debug!(pod = %pod.key(), "{message}");
+
+        // The Pod's trace shows what it waits for.
+        let reason = waits::reason_for(unschedulable.plugins.iter().copied());
+        self.waits.block(pod, &queued.wakes, reason, message.clone());
+
+        // The report tells the user in the Pod's condition and an Event, and evicts the victims if there are any.
+        let _entered = span.entered();
+        match remedy {
+            Remedy::None => self.report_failure(pod, report::Reason::Unschedulable, message, None),
+            Remedy::Preempt(victims) => {
+                // The nomination keeps Pods of lower priority from taking the room that the victims leave.
+                self.cache.nominate(pod.clone(), &victims.node);
+                self.report_failure(pod, report::Reason::Unschedulable, message, Some(victims));
+            }
+            Remedy::Release(claim) => {
+                self.report_failure(pod, report::Reason::Unschedulable, message, None);
+                self.post_filter(pod, claim);
             }
         }
+
+        // The Pod is tried again after an event that matters to one of the plugins that have rejected it.
+        self.queue.add_unschedulable(queued, unschedulable.plugins, Instant::now());
     }
 
     /// Records an attempt's duration, including its binding cycle.
@@ -99,32 +149,58 @@ impl Scheduler {
             .start()
     }
 
-    /// Finds the best node.
+    /// Finds the best node for a Pod: filters out the nodes that cannot run it, and scores the others.
     fn select_node(&mut self, pod: &SharedPod) -> Result<Selection, NoNode> {
+        // The selector of the Pod's fellow replicas, which are spread over the nodes by default.
         let replicas = replicas::selector_for(pod, &self.informers);
-        let Self { cache, profile, equivalence, informers, next_start_node: start, tie_break: tie_breaker, .. } = self;
+
+        let Self { cache, profile, equivalence, informers, next_start_node, tie_break, .. } = self;
         cache.with_snapshot_for(pod, |snapshot| {
             let input = SchedulingInput { pod, snapshot, replicas: &replicas };
+
+            // Equivalent Pods, such as those of one ReplicaSet, share their results for the nodes that have not changed.
             let mut unshared = NodeResults::default();
             let results = equivalence.results(input).unwrap_or(&mut unshared);
-            let filter_span =
-                trireme_telemetry::span("filter").attribute("nodes", snapshot.iter_nodes().len() as i64).start();
-            let (state, feasible) = filter_span.in_scope(|| {
-                let state = CycleState::new(profile, input).map_err(|why| NoNode::Unschedulable(why, None, None))?;
-                match (state.filter_with_cache(results, start), state.error()) {
-                    (_, Some(error)) => Err(NoNode::Error(error)),
-                    (Ok(feasible), None) => Ok((state, feasible.nodes)),
-                    (Err(unschedulable), None) => Err(post_filter(profile, &state, input, informers, unschedulable)),
-                }
-            })?;
-            drop(filter_span);
+
+            let (state, feasible) = filter(profile, input, informers, results, next_start_node)?;
+
+            // If victims were preempted for this Pod on a node, and that node is feasible now, it wins without scoring.
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
             let node = nominated_node(input, &feasible).unwrap_or_else(|| {
                 let totals = algorithm::total_scores_with_cache(results, profile, input, &feasible);
-                feasible[algorithm::select_best(&totals, tie_breaker.as_mut())]
+                feasible[algorithm::select_best(&totals, tie_break.as_mut())]
             });
-            Ok((node.name().to_owned(), state.reservations(node)))
+
+            Ok(Selection { node: node.name().to_owned(), reservations: state.reservations(node) })
         })
+    }
+}
+
+/// Runs the filter plugins, and returns their state and the nodes that can run the Pod. The search begins at `start`.
+fn filter<'a>(
+    profile: &Profile,
+    input: SchedulingInput<'a>,
+    informers: &Informers,
+    results: &mut NodeResults,
+    start: &mut usize,
+) -> Result<(CycleState<'a>, Vec<&'a NodeInfo>), NoNode> {
+    let nodes = input.snapshot.iter_nodes().len() as i64;
+    let _entered = trireme_telemetry::span("filter").attribute("nodes", nodes).start().entered();
+
+    // A plugin can rule out every node before any is checked, and then no preemption helps.
+    let state = CycleState::new(profile, input).map_err(|why| NoNode::Unschedulable(why, Remedy::None))?;
+
+    let searched = state.filter_with_cache(results, start);
+    if let Some(error) = state.error() {
+        return Err(NoNode::Error(error));
+    }
+
+    match searched {
+        Ok(feasible) => Ok((state, feasible.nodes)),
+        Err(mut unschedulable) => {
+            let remedy = find_remedy(profile, &state, input, informers, &mut unschedulable);
+            Err(NoNode::Unschedulable(unschedulable, remedy))
+        }
     }
 }
 
@@ -134,22 +210,28 @@ fn nominated_node<'a>(input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> 
     feasible.iter().copied().find(|node| node.slot == nominated.slot)
 }
 
-/// Looks for a claim to release, or else for victims.
-fn post_filter(
+/// Upstream's PostFilter: looks for a claim to release, or else for victims, and notes the result in the Pod's message.
+fn find_remedy(
     profile: &Profile,
     state: &CycleState<'_>,
     input: SchedulingInput<'_>,
     informers: &Informers,
-    mut unschedulable: Box<Unschedulable>,
-) -> NoNode {
-    let (release, mut victims) = (state.post_filter(), None);
-    if release.is_some() {
+    unschedulable: &mut Unschedulable,
+) -> Remedy {
+    if let Some(claim) = state.post_filter() {
         unschedulable.preemption = "releasing a ResourceClaim".to_owned();
-    } else if !unschedulable.no_nodes() {
-        let outcome = preemption::find(profile, input, &unschedulable, &informers.list_budgets());
-        (unschedulable.preemption, victims) = (outcome.message, outcome.victims);
+        return Remedy::Release(claim);
     }
-    NoNode::Unschedulable(unschedulable, victims, release)
+    if unschedulable.no_nodes() {
+        return Remedy::None;
+    }
+
+    let outcome = preemption::find(profile, input, unschedulable, &informers.list_budgets());
+    unschedulable.preemption = outcome.message;
+    match outcome.victims {
+        Some(victims) => Remedy::Preempt(victims),
+        None => Remedy::None,
+    }
 }
 
 pub(super) fn record_attempt(result: &'static str) {

@@ -46,29 +46,38 @@ impl Binder {
         result
     }
 
+    /// Creates the Pod's Binding, which sets its `spec.nodeName`, and finds out whether that has succeeded.
     async fn write(&self, pod: &SharedPod, node: &str) -> Result<(), Failure> {
+        // The uid keeps the binding from applying to a new Pod with the same name.
         let binding = json!({
             "apiVersion": "v1", "kind": "Binding",
             "metadata": {"namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()},
             "target": {"kind": "Node", "name": node},
         });
         let pods = self.client.namespaced::<Pod>(pod.namespace());
-        let current_epoch = || self.lease.holdings().epoch(0);
-        let (pods, binding) = (&pods, &binding);
-        let write = || {
-            let fence = self.fence.clone();
-            // Unboxed, this large future would be copied into each of the futures that wrap it.
-            let request = Box::pin(pods.create_subresource(pod.name(), "binding", binding));
-            async move { context::fenced(fence, request).await.map(drop) }
-        };
-        match retry_until_known(self.fence.epoch, current_epoch, write).await {
+
+        // The request is repeated while its outcome is unknown, but only under the lease in which the node was chosen.
+        let written = retry_until_known(
+            self.fence.epoch,
+            || self.lease.holdings().epoch(0),
+            || {
+                // Unboxed, this large future would be copied into each of the futures that wrap it.
+                let request = Box::pin(pods.create_subresource(pod.name(), "binding", &binding));
+                let fence = self.fence.clone();
+                async move { context::fenced(fence, request).await.map(drop) }
+            },
+        );
+
+        match written.await {
             Ok(()) => Ok(()),
             Err(WriteError::LeaseLost) => Err(failed(LEASE_LOST)),
             Err(WriteError::Rejected { error, retried }) => {
+                // The write was fenced off. The lease's actor may not know yet that another replica leads.
                 if error.is_lease_lost() {
                     self.lease.report_fenced_write();
                 }
-                // An earlier attempt without a response may have succeeded.
+
+                // A conflict means that the Pod has a node. After a retry, that may be an earlier attempt's doing.
                 if retried && error.is_conflict() {
                     return Box::pin(self.confirm(pod, node, error)).await;
                 }

@@ -45,19 +45,35 @@ impl Scheduler {
         reservations: Vec<Box<dyn Reservation>>,
         started: Instant,
     ) {
+        // The cache assumes that the binding will succeed, so that later Pods do not get the same resources.
         self.cache.assume(queued.pod.clone(), &node);
-        reservations.iter().for_each(|reservation| reservation.reserve(&mut self.cache));
-        let (epoch, span, deadline) = (self.leader_epoch, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
-        let placement = Box::new(Placement { queued, node, reservations, epoch, span, started, deadline });
+        for reservation in &reservations {
+            reservation.reserve(&mut self.cache);
+        }
+
+        let placement = Box::new(Placement {
+            queued,
+            node,
+            reservations,
+            epoch: self.leader_epoch,
+            span: tracing::Span::current(),
+            started,
+            deadline: Instant::now() + PERMIT_TIMEOUT,
+        });
+
+        // Most Pods need no volume to be bound and no device to be allocated first.
         if placement.reservations.is_empty() { self.bind(placement) } else { self.pre_bind(placement) }
     }
 
+    /// Starts the plugins' writes that must precede the binding, such as the allocation of a ResourceClaim.
     fn pre_bind(&mut self, placement: Box<Placement>) {
         let Some(fence) = self.fence(&placement.queued.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
+
         let span = placement.span.in_scope(|| trireme_telemetry::span("pre-bind").start());
-        let (client, devices) = (self.deps.client.clone(), self.informers.devices.clone());
+        let client = self.deps.client.clone();
+        let devices = self.informers.devices.clone();
         let lease = self.deps.lease.clone();
         self.write_in_slot(async move {
             let writes = write_reservations(&placement.reservations, &client, &devices);
@@ -70,8 +86,10 @@ impl Scheduler {
     pub(super) fn post_filter(&mut self, pod: &SharedPod, release: Box<dyn Reservation>) {
         let Some(fence) = self.fence(pod) else { return };
         release.reserve(&mut self.cache);
+
         let span = trireme_telemetry::span("post-filter").start();
-        let (client, devices) = (self.deps.client.clone(), self.informers.devices.clone());
+        let client = self.deps.client.clone();
+        let devices = self.informers.devices.clone();
         let lease = self.deps.lease.clone();
         self.write_in_slot(async move {
             let writes = write_reservations(std::slice::from_ref(&release), &client, &devices);
@@ -137,44 +155,60 @@ impl Scheduler {
         }
     }
 
+    /// Decides whether a Pod that has a node can be bound now, must keep waiting for its volumes or devices, or must
+    /// give the node up.
     fn permit(&self, placement: &Placement) -> Permit {
-        let uid = placement.queued.pod.uid();
+        // The wait can take minutes, in which the placement itself may have become invalid.
         if placement.epoch != self.leader_epoch {
             return Permit::Deny(LEASE_LOST.to_owned());
         }
-        if !self.cache.is_assumed(uid) {
+        if !self.cache.is_assumed(placement.queued.pod.uid()) {
             return Permit::Deny("the pod was deleted or bound elsewhere".to_owned());
         }
         let Some(node) = self.cache.node(&placement.node) else {
             return Permit::Deny(format!("node {:?} not found", placement.node));
         };
+
+        // Every plugin must allow it. A later plugin's denial ends the wait for an earlier one, so all are checked.
         let mut permit = Permit::Allow;
         for reservation in &placement.reservations {
-            let denied = |reason: &str| Permit::Deny(plugin_failure(reservation.plugin(), reason));
+            let plugin = reservation.plugin();
             match reservation.permit(&self.cache, node) {
                 Permit::Allow => {}
                 Permit::Wait if Instant::now() < placement.deadline => permit = Permit::Wait,
-                Permit::Wait if reservation.plugin() == dynamic_resources::NAME => {
-                    return denied("device binding timeout");
+                // The wait has timed out. The messages are upstream's, for a device and for a volume.
+                Permit::Wait if plugin == dynamic_resources::NAME => {
+                    return Permit::Deny(plugin_failure(plugin, "device binding timeout"));
                 }
-                Permit::Wait => return denied("binding volumes: context deadline exceeded"),
-                Permit::Deny(reason) => return denied(&reason),
+                Permit::Wait => {
+                    return Permit::Deny(plugin_failure(plugin, "binding volumes: context deadline exceeded"));
+                }
+                Permit::Deny(reason) => return Permit::Deny(plugin_failure(plugin, &reason)),
             }
         }
         permit
     }
 
+    /// Starts the task that writes the Pod's binding. Its result arrives in [`Self::on_bound`].
     fn bind(&mut self, placement: Box<Placement>) {
         let Some(fence) = self.fence(&placement.queued.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
         self.waits.unblock(&placement.queued.pod, &Triggers::default(), SystemTime::now());
-        let (client, lease) = (self.deps.client.clone(), self.deps.lease.clone());
-        let binder = Binder { client, lease, fence, events: self.recorder.clone() };
-        let (pod, node, span) = (placement.queued.pod.clone(), placement.node.clone(), placement.span.clone());
-        self.write_in_slot(
-            async move { TaskResult::Bound(placement, binder.bind(&pod, &node).instrument(span).await) },
-        );
+
+        let binder = Binder {
+            client: self.deps.client.clone(),
+            lease: self.deps.lease.clone(),
+            fence,
+            events: self.recorder.clone(),
+        };
+        let pod = placement.queued.pod.clone();
+        let node = placement.node.clone();
+        let span = placement.span.clone();
+        self.write_in_slot(async move {
+            let result = binder.bind(&pod, &node).instrument(span).await;
+            TaskResult::Bound(placement, result)
+        });
     }
 
     pub(super) fn on_bound(&mut self, placement: Placement, result: Result<(), Failure>) {
@@ -192,32 +226,48 @@ impl Scheduler {
         self.check_permits();
     }
 
+    /// Runs a write in a task that takes one of the bind slots. The handler of its result frees the slot.
     pub(super) fn write_in_slot(&mut self, write: impl Future<Output = TaskResult> + Send + 'static) {
         self.bindings_in_flight += 1;
-        let (results_tx, write) = (self.results_tx.clone(), self.writes.track_future(write));
+
+        let write = self.writes.track_future(write);
+        let results_tx = self.results_tx.clone();
         self.spawn("bind", async move {
             let _ = results_tx.send(write.await).await;
         });
     }
 
-    /// Releases the Pod's reservations, requeues the Pods that can use them, and requeues the Pod unless it was
-    /// deleted.
-    fn unreserve(&mut self, placement: Placement, failure: Failure) {
+    /// Undoes the placement of a Pod whose binding cycle has failed, and queues the Pod again if it still needs a node.
+    fn unreserve(&mut self, placement: Placement, Failure { pod_deleted, reason }: Failure) {
         let Placement { queued, node, reservations, span, started, .. } = placement;
-        let (pod, Failure { pod_deleted, reason }) = (queued.pod.clone(), failure);
+        let pod = queued.pod.clone();
+
         record_attempt("error");
         self.record_attempt_duration("error", started);
         span.fail(reason.clone());
-        reservations.iter().rev().for_each(|reservation| reservation.unreserve(&mut self.cache));
-        let bound_meanwhile = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());
+
+        for reservation in reservations.iter().rev() {
+            reservation.unreserve(&mut self.cache);
+        }
+
+        // A Pod that is in the cache and no longer only assumed has been bound after all, here or by another scheduler.
+        let is_bound = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());
         self.cache.forget(pod.uid());
+
+        // Unschedulable Pods may fit into what this one has released, as if it had been deleted from the node.
         let released = ClusterEvent::PodGone { pod: pod.clone(), node: self.cache.node(&node).cloned() };
         self.requeue_on(&released, &Triggers::default());
-        if pod_deleted || bound_meanwhile {
-            return self.queue.done(pod.uid());
+
+        if pod_deleted || is_bound {
+            self.queue.done(pod.uid());
+            return;
         }
+
+        // The queue returns the Pod's latest version, unless the Pod has been deleted from it meanwhile.
         let triggers = queued.wakes.clone();
         let Some(pod) = self.queue.requeue_after_error(queued, Instant::now()) else { return };
+
+        // The failure is reported in the Pod's trace, in the log, and on the Pod itself.
         self.waits.block(&pod, &triggers, waits::SCHEDULING, reason.clone());
         self.update_nomination(&pod);
         tracing::warn!(pod = %pod.key(), "failed to bind: {reason}");

@@ -135,9 +135,12 @@ impl Scheduler {
         if deps.sizes_pools {
             deps.tasks.spawn("autoscaler", crate::autoscaler::run(deps.clone(), informers.clone(), recorder.clone()));
         }
-        let (runtime, writes) = (Handle::current(), TaskTracker::new());
+
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
+        let writes = TaskTracker::new();
         writes.close();
+
+        let runtime = Handle::current();
         let factory = move || {
             let (results_tx, results_rx) = mpsc::channel(MAX_BINDINGS);
             Self {
@@ -189,10 +192,14 @@ impl Scheduler {
 
     /// The earliest time at which a Pod becomes due or its wait for a permit times out.
     fn next_deadline(&self) -> Option<Instant> {
+        // Without a free slot nothing can start, and the next binding to finish checks the permits.
+        if !self.has_bind_slot() {
+            return None;
+        }
+
         let permits = self.awaiting_permit.iter().map(|placement| placement.deadline);
-        let pods = self.queue.next_due().filter(|_| self.can_schedule());
-        // Without a free slot, the next binding to finish checks the permits.
-        permits.filter(|_| self.has_bind_slot()).chain(pods).min()
+        let next_pod = if self.can_schedule() { self.queue.next_due() } else { None };
+        permits.chain(next_pod).min()
     }
 
     /// Runs a task on the service's runtime, so that its requests do not share the actor's thread.
@@ -201,22 +208,30 @@ impl Scheduler {
         self.deps.tasks.spawn(name, task);
     }
 
-    /// Pauses when the lease is lost. After acquiring it, scheduling starts once `prior_writes` has completed and the
-    /// informers have caught up.
+    /// Pauses scheduling when the leader lease is lost, and prepares to start it when the lease is acquired.
     fn on_lease_changed(&mut self, prior_writes: impl Future<Output = ()> + Send + 'static) {
+        // The leadership is the lease of a single shard. Its epoch is new each time that it is acquired.
         let lease_epoch = self.deps.lease.holdings().epoch(0);
-        if std::mem::replace(&mut self.lease_epoch, lease_epoch) == lease_epoch {
+        if lease_epoch == self.lease_epoch {
             return;
         }
+        self.lease_epoch = lease_epoch;
+
+        // Another replica may have given the same resources away by now, so the Pods that were placed but not bound
+        // are forgotten, and those that wait for a permit are denied it.
         if self.leader_epoch.take().is_some() {
             tracing::info!("lost the leader lease; pausing scheduling");
             self.cache.forget_all();
             self.check_permits();
             self.waits.clear();
         }
+
+        // Scheduling starts only once the cache has every earlier binding: those of the previous leader, and the
+        // `prior_writes` of an actor that has panicked. The task reports that with `Synced`.
         if let Some(epoch) = lease_epoch {
             tracing::info!(epoch, "acquired the leader lease; waiting for informers to sync");
-            let (informers, results_tx) = (self.informers.clone(), self.results_tx.clone());
+            let informers = self.informers.clone();
+            let results_tx = self.results_tx.clone();
             self.spawn("informer-sync", async move {
                 prior_writes.await;
                 let devices = informers.sync_to_latest().await;
@@ -251,18 +266,26 @@ impl Scheduler {
         }
     }
 
+    /// Takes the next Pod from the queue, and tries to schedule it unless that is pointless.
     fn schedule_next(&mut self) {
         let Some(queued) = self.queue.pop(Instant::now()) else { return };
+
+        // A Pod that is being deleted will never run.
         if queued.pod.is_terminating() {
             self.queue.done(queued.pod.uid());
             return;
         }
-        if dynamic_resources::is_waiting(&queued.pod, self.cache.devices()) && queued.since.elapsed() < MAX_SILENT_WAIT
-        {
+
+        // A ResourceClaim of the Pod is about to be created or allocated. That is normal, so for a while the Pod is put
+        // back without being reported as unschedulable.
+        let is_young = queued.since.elapsed() < MAX_SILENT_WAIT;
+        if dynamic_resources::is_waiting(&queued.pod, self.cache.devices()) && is_young {
             let message = "a ResourceClaim of the Pod is being created or allocated".to_owned();
             self.waits.block(&queued.pod, &queued.wakes, waits::DEVICE_CLAIM, message);
-            return self.queue.postpone(queued, dynamic_resources::NAME, Instant::now());
+            self.queue.postpone(queued, dynamic_resources::NAME, Instant::now());
+            return;
         }
+
         self.attempt(queued);
     }
 
