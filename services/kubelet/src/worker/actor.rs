@@ -92,24 +92,33 @@ impl Handler<Outcome> for Worker {
 }
 
 impl Worker {
+    /// Starts a sync of the Pod. If one is running, it schedules another for when that has ended.
     fn sync(&mut self, ctx: &mut Context<Self>) {
+        // The running sync has the syncer. It gets the latest probe results at once, so that a slow step, such as an
+        // image pull, does not delay the Pod's status.
         let Some(mut syncer) = self.syncer.take() else {
             self.sync_pending = true;
             self.updates.send_replace(self.results.clone());
             return;
         };
+
+        // This sync covers both the pending request and the timer.
         self.sync_pending = false;
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        let results = self.results.clone();
+
+        // The probes that the sync starts send their results to this actor.
         let address = ctx.address();
-        let report: OutcomeCallback = Arc::new(move |outcome| {
+        let on_probe: OutcomeCallback = Arc::new(move |outcome| {
             // If this fails the worker has stopped, and its successor starts new probes.
             let _ = address.try_send(outcome);
         });
+
+        // The actor keeps handling messages meanwhile, and gets the syncer back at the end.
+        let results = self.results.clone();
         let sync = async move {
-            let next = syncer.sync(&results, &report).await;
+            let next = syncer.sync(&results, &on_probe).await;
             (syncer, next)
         };
         ctx.spawn(sync.into_actor(self).map(|(syncer, next), worker, ctx| worker.on_sync_done(syncer, next, ctx)));
@@ -121,6 +130,8 @@ impl Worker {
             (self.on_terminated)();
             return;
         }
+
+        // Something has changed during the sync, or else the sync has requested the next one.
         if self.sync_pending {
             self.sync(ctx);
         } else if let Some(delay) = next.after {

@@ -27,8 +27,14 @@ use tokio::sync::Mutex;
 /// The interval between back-off events of one container.
 const BACKOFF_EVENT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Added to a backoff, so that the next sync finds it over.
+const BACKOFF_MARGIN: Duration = Duration::from_millis(20);
+
 /// What containers need in order to start.
-type Prepared = (Sandbox, Volumes);
+pub(super) struct Prepared {
+    sandbox: Sandbox,
+    volumes: Volumes,
+}
 
 /// Executes the plans of one Pod, and remembers its failures and backoffs.
 pub(super) struct Executor {
@@ -61,21 +67,26 @@ impl Executor {
 
     /// Removes the containers that are in backoff from a plan.
     pub(super) fn apply_backoff(&mut self, pod: &Pod, state: &PodState, plan: &mut Plan, next: &mut Next) {
-        let mut is_in_backoff = |container: &Container| {
-            // A container that must be killed first is checked after it has exited.
-            if state.latest(&container.name).is_some_and(|run| run.stage == Stage::Running) {
-                return false;
-            }
-            let Some(StartError { failure, retry }) = self.check_backoff(pod, container, state) else { return false };
-            self.failures.insert(container.name.clone(), failure);
-            next.requeue_within(retry + Duration::from_millis(20));
-            true
-        };
-        plan.start.retain(|index| !is_in_backoff(&spec(pod).containers[*index]));
-        plan.start_init.retain(|index| !is_in_backoff(&view::init_containers(pod)[*index]));
+        plan.start.retain(|index| !self.defer_if_in_backoff(pod, &spec(pod).containers[*index], state, next));
+        plan.start_init
+            .retain(|index| !self.defer_if_in_backoff(pod, &view::init_containers(pod)[*index], state, next));
     }
 
-    /// The first half of a plan: stops containers and sets up the sandbox. Returns `None` if nothing is to be started.
+    /// If a container must not start yet, records why, schedules a sync for when it may, and returns true.
+    fn defer_if_in_backoff(&mut self, pod: &Pod, container: &Container, state: &PodState, next: &mut Next) -> bool {
+        // A container that must be killed first is checked after it has exited.
+        if state.latest(&container.name).is_some_and(|run| run.stage == Stage::Running) {
+            return false;
+        }
+
+        let Some(StartError { failure, retry }) = self.check_backoff(pod, container, state) else { return false };
+        self.failures.insert(container.name.clone(), failure);
+        next.requeue_within(retry + BACKOFF_MARGIN);
+        true
+    }
+
+    /// Executes the first half of a plan: stops containers, and makes sure that the Pod has its sandbox and volumes.
+    /// Returns `None` if no container is to be started afterwards. `state` is kept current.
     pub(super) async fn prepare(
         &mut self,
         pod: &Arc<Pod>,
@@ -84,12 +95,16 @@ impl Executor {
         next: &mut Next,
     ) -> Result<Option<Prepared>> {
         let host = self.host.clone();
+
+        // A restart rule restarts all containers. They are removed here, and the next sync starts them from the beginning.
         if !plan.remove.is_empty() {
             self.failures.clear();
             next.requeue_within(Duration::ZERO);
             restart_all::kill_and_remove(&host, pod, state, &plan.remove).await?;
             return Ok(None);
         }
+
+        // Everything that runs is stopped, either for good or because the Pod needs a new sandbox.
         if plan.kill_pod {
             if plan.create_sandbox.is_some() && !state.sandboxes.is_empty() {
                 let message = "Pod sandbox changed, it will be killed and re-created.";
@@ -100,39 +115,53 @@ impl Executor {
                 return Ok(None);
             }
         }
-        let ip = state.ips().first().cloned().unwrap_or_default();
-        for to_kill in &plan.kill {
-            let Some(run) = state.containers.iter().find(|run| run.id == to_kill.id) else { continue };
-            kill::container(&host, pod, run, &ip, Some(to_kill.message.clone()), to_kill.reason, None).await?;
-        }
+
+        // Single containers are killed, for example after a failed liveness probe. Only once they have exited can
+        // their backoff be checked, which may take their restart out of the plan.
         if !plan.kill.is_empty() {
+            let ip = state.ips().first().cloned().unwrap_or_default();
+            for to_kill in &plan.kill {
+                let Some(run) = state.containers.iter().find(|run| run.id == to_kill.id) else { continue };
+                kill::container(&host, pod, run, &ip, Some(to_kill.message.clone()), to_kill.reason, None).await?;
+            }
             *state = read_pod_state(&host, pod).await?;
             self.apply_backoff(pod, state, plan, next);
         }
+
         if plan.start.is_empty() && plan.start_init.is_empty() && plan.start_ephemeral.is_empty() {
             return Ok(None);
         }
+
         let prepared = match plan.create_sandbox {
             Some(attempt) => {
                 let prepared = self.create_sandbox(pod, attempt).await?;
                 *state = read_pod_state(&host, pod).await?;
                 prepared
             }
-            None => {
-                if !host.has_prepared_claims(pod) {
-                    // The sandbox may be older than the checkpoint.
-                    sandbox::prepare_claims(&host, pod).await?;
-                }
-                // Each container needs only the volumes that it mounts.
-                let volumes = host.volume_manager.wait_for_available(pod).await?;
-                let id = plan.sandbox_id.clone().unwrap_or_default();
-                let attempt = state.sandboxes.first().map(|sandbox| sandbox.attempt).unwrap_or_default();
-                let config = sandbox::config(&host, pod, attempt).await?;
-                (Sandbox { config, ips: state.ips().to_vec(), id }, volumes)
-            }
+            None => self.reuse_sandbox(pod, plan, state).await?,
         };
-        self.write_hosts(pod, &prepared.0.ips).await?;
+
+        // The Pod's `/etc/hosts` has its addresses, which only the sandbox knows.
+        self.write_hosts(pod, &prepared.sandbox.ips).await?;
         Ok(Some(prepared))
+    }
+
+    /// Gathers what containers need in order to start in the Pod's existing sandbox.
+    async fn reuse_sandbox(&self, pod: &Arc<Pod>, plan: &Plan, state: &PodState) -> Result<Prepared> {
+        let host = &self.host;
+
+        // The sandbox may be older than the checkpoint that records the Pod's prepared claims.
+        if !host.has_prepared_claims(pod) {
+            sandbox::prepare_claims(host, pod).await?;
+        }
+
+        // Unlike a new sandbox, each container needs only the volumes that it mounts.
+        let volumes = host.volume_manager.wait_for_available(pod).await?;
+
+        let id = plan.sandbox_id.clone().unwrap_or_default();
+        let attempt = state.sandboxes.first().map(|sandbox| sandbox.attempt).unwrap_or_default();
+        let config = sandbox::config(host, pod, attempt).await?;
+        Ok(Prepared { sandbox: Sandbox { config, ips: state.ips().to_vec(), id }, volumes })
     }
 
     /// The second half of a plan. A container that fails to start is recorded in `failures`.
@@ -140,7 +169,7 @@ impl Executor {
         &mut self,
         pod: &Pod,
         plan: &Plan,
-        (sandbox, volumes): Prepared,
+        Prepared { sandbox, volumes }: Prepared,
         state: &PodState,
         next: &mut Next,
     ) {
@@ -148,6 +177,7 @@ impl Executor {
         for index in &plan.start_ephemeral {
             self.start(pod, (Role::Ephemeral, &ephemeral[*index]), &sandbox, state, &volumes, next).await;
         }
+
         for index in &plan.start_init {
             let container = &view::init_containers(pod)[*index];
             let started = self.start(pod, (Role::Init, container), &sandbox, state, &volumes, next).await;
@@ -156,6 +186,8 @@ impl Executor {
                 return;
             }
         }
+
+        // A regular container that fails to start does not hold the others back.
         for index in &plan.start {
             let container = &spec(pod).containers[*index];
             self.start(pod, (Role::Regular, container), &sandbox, state, &volumes, next).await;
@@ -172,18 +204,20 @@ impl Executor {
         volumes: &Volumes,
         next: &mut Next,
     ) -> bool {
+        // This is a restart, which counts towards the backoff before the next one.
         if let Some(exited_at) = last_exit(container, state) {
             self.restart_backoffs.next(&backoff_key(container), exited_at);
         }
-        let (pulls, starting) = (&mut self.pulls, &self.start_lock);
-        match start::start(&self.host, pod, (role, container), sandbox, state, volumes, pulls, starting).await {
+
+        let Self { host, pulls, start_lock, .. } = self;
+        match start::start(host, pod, (role, container), sandbox, state, volumes, pulls, start_lock).await {
             Ok(()) => {
                 self.failures.remove(&container.name);
                 true
             }
             Err(StartError { failure, retry }) => {
                 self.failures.insert(container.name.clone(), failure);
-                next.requeue_within(retry + Duration::from_millis(20));
+                next.requeue_within(retry + BACKOFF_MARGIN);
                 false
             }
         }
@@ -229,21 +263,28 @@ impl Executor {
             .find_map(|image| self.host.puller.check_backoff(pod, image, &self.pulls, is_reported))
     }
 
-    /// Creates the sandbox once all volumes are ready. The sources of environment variables are fetched meanwhile.
+    /// Creates the Pod's cgroup, and then its sandbox once all volumes are ready.
     async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Result<Prepared> {
         let host = &self.host;
-        let (task_host, task_pod) = (host.clone(), pod.clone());
-        crate::blocking::run(move || task_host.cgroups.ensure_pod_cgroup(&task_pod)).await?;
+
+        let task_host = host.clone();
+        let task_pod = pod.clone();
+        blocking::run(move || task_host.cgroups.ensure_pod_cgroup(&task_pod)).await?;
+
         let sandbox = async {
             let volumes = wait_on_failure(Reason::Volume, host.volume_manager.require_all(pod)).await?;
             let sandbox = wait_on_failure(Reason::Sandbox, sandbox::create(host, pod, attempt)).await?;
-            Ok::<_, Error>((sandbox, volumes))
+            Ok::<_, Error>(Prepared { sandbox, volumes })
         };
+
+        // The sources of environment variables are fetched meanwhile, so that the containers need not wait for them.
         let environment = async {
             env::prefetch(pod, &*host.api.objects).await;
             Ok(())
         };
-        tokio::try_join!(sandbox, environment).map(|(prepared, ())| prepared)
+
+        let (prepared, ()) = tokio::try_join!(sandbox, environment)?;
+        Ok(prepared)
     }
 
     async fn write_hosts(&self, pod: &Arc<Pod>, ips: &[String]) -> Result<()> {

@@ -16,60 +16,99 @@ use tokio::sync::watch;
 use tracing::Instrument as _;
 
 impl PodSyncer {
-    /// Terminates a Pod that was deleted or has finished.
+    /// Syncs a Pod that was deleted or has finished: stops it, and removes it from the node as far as it may be.
     pub(super) async fn stop(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<Next> {
         let pod = &desired.pod;
-        let host = self.host.clone();
+
+        // If a step fails, the next sync repeats both. A finished Pod is synced until its deletion, and skips them then.
         if self.state != WorkerState::Stopped {
             self.state = WorkerState::Stopping;
-            let ctx = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
-            let state = read_pod_state(&host, pod).await?;
-            if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
-                let span = self.tracker.trace.span(pod);
-                self.tracker.update(ctx, &state);
-                let work = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
-                let message = format!("its containers have up to {} s to exit", desired.grace_seconds());
-                let work = waits::during(Blocker::of_pod(Reason::Termination, message), work);
-                let stopped = self.tracker.report_during(ctx, &state, work).await;
-                waits::unblock();
-                stopped?;
-            }
-            let state = read_pod_state(&host, pod).await?;
-            if state.alive().next().is_some() {
-                return Err(Error::Pod("containers still run after they were stopped".into()));
-            }
-            self.tracker.probe_watchers = Watchers::default();
-            // Before the status, from which the scheduler learns that they are free.
-            if let Some(devices) = &host.config.devices {
-                devices.release(view::uid(pod)).await?;
-            }
-            let unprepared = match host.has_prepared_claims(pod) {
-                true => unprepare_claims(&host, pod).instrument(self.tracker.trace.span(pod)).await,
-                false => Ok(()),
-            };
-            if desired.rejected.is_none() {
-                self.tracker.report(desired, self.tracker.status(ctx, &state));
-            } else if self.tracker.interim_phase.is_some() {
-                self.tracker.report(desired, self.tracker.previous.clone());
-            }
-            unprepared?;
-            host.stats.forget_probes(view::uid(pod));
-            host.volume_manager.tear_down(view::uid(pod)).await?;
-            let (task_host, task_pod) = (host.clone(), pod.clone());
-            blocking::run(move || task_host.cgroups.remove(&task_pod)).await?;
+            let state = self.stop_containers(desired, on_probe).await?;
+            self.release_resources(desired, &state, on_probe).await?;
             self.state = WorkerState::Stopped;
         }
-        // A finished Pod keeps its logs until it is deleted, unless it was evicted to free the node's resources.
-        if desired.must_stop() || desired.evicted.is_some() {
-            gc::remove_pod(&host, pod, &read_pod_state(&host, pod).await?).await?;
+
+        // A finished Pod keeps its containers and logs until it is deleted, unless it was evicted to free the node's
+        // resources.
+        let is_deleted = desired.must_stop();
+        if is_deleted || desired.evicted.is_some() {
+            gc::remove_pod(&self.host, pod, &read_pod_state(&self.host, pod).await?).await?;
         }
-        if !desired.must_stop() {
+        if !is_deleted {
             return Ok(Next::default());
         }
+
+        // After a graceful deletion the API object remains until the kubelet confirms that nothing is left of the Pod.
         if !desired.gone {
             self.tracker.report_and_delete(desired);
         }
         Ok(Next { after: None, finished: true })
+    }
+
+    /// Stops the Pod's containers and its sandbox, within its grace period. Returns their final state.
+    async fn stop_containers(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<PodState> {
+        let pod = &desired.pod;
+        let ctx = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
+
+        let state = read_pod_state(&self.host, pod).await?;
+        if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
+            let span = self.tracker.trace.span(pod);
+            self.tracker.update(ctx, &state);
+
+            // The grace period may be long, so the trace shows it as a wait, and each exit is reported as it happens.
+            let host = self.host.clone();
+            let kill = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
+            let message = format!("its containers have up to {} s to exit", desired.grace_seconds());
+            let kill = waits::during(Blocker::of_pod(Reason::Termination, message), kill);
+            let killed = self.tracker.report_during(ctx, &state, kill).await;
+            waits::unblock();
+            killed?;
+        }
+
+        let state = read_pod_state(&self.host, pod).await?;
+        if state.alive().next().is_some() {
+            return Err(Error::Pod("containers still run after they were stopped".into()));
+        }
+        Ok(state)
+    }
+
+    /// Frees what a Pod whose containers have stopped holds on the node, and reports its final status.
+    async fn release_resources(
+        &mut self,
+        desired: &Desired,
+        state: &PodState,
+        on_probe: &probe::OutcomeCallback,
+    ) -> Result<()> {
+        let pod = &desired.pod;
+
+        // Dropping the probes' tasks stops them.
+        self.tracker.probe_watchers = Watchers::default();
+
+        // Devices and claims are released before the status, from which the scheduler learns that they are free.
+        if let Some(devices) = &self.host.config.devices {
+            devices.release(view::uid(pod)).await?;
+        }
+        let mut unprepared = Ok(());
+        if self.host.has_prepared_claims(pod) {
+            unprepared = unprepare_claims(&self.host, pod).instrument(self.tracker.trace.span(pod)).await;
+        }
+
+        // The status is reported even if that has failed. The tracker then holds back the terminal phase.
+        if desired.rejected.is_none() {
+            let ctx = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
+            self.tracker.report(desired, self.tracker.status(ctx, state));
+        } else if self.tracker.interim_phase.is_some() {
+            // A rejected Pod keeps the status of its rejection. That is sent again only if its phase was held back.
+            self.tracker.report(desired, self.tracker.previous.clone());
+        }
+        unprepared?;
+
+        self.host.stats.forget_probes(view::uid(pod));
+        self.host.volume_manager.tear_down(view::uid(pod)).await?;
+
+        let host = self.host.clone();
+        let pod = pod.clone();
+        blocking::run(move || host.cgroups.remove(&pod)).await
     }
 }
 

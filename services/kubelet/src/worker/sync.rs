@@ -55,7 +55,8 @@ impl Next {
     }
 }
 
-/// The maximum delay after a failed sync.
+/// The first and the longest delay after a failed sync.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const RESIZE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The bounds of the polling interval for an init container that has just started. The interval grows with its age.
@@ -103,50 +104,43 @@ impl PodSyncer {
 
     /// Runs one sync.
     pub async fn sync(&mut self, results: &Results, on_probe: &probe::OutcomeCallback) -> Next {
+        let started = Instant::now();
+
+        // The sync works with the probe results and the desired state as they are now.
         self.tracker.probes.send_replace(results.clone());
-        let (started, has_changed) = (Instant::now(), self.desired.borrow().has_changed());
+        let has_changed = self.desired.borrow().has_changed();
         let desired = self.desired.borrow_and_update().clone();
         self.tracker.trace.start(&desired);
-        let waits = self.tracker.trace.waits.clone();
+
+        // A Pod that was deleted, or that an earlier sync has found finished or failed, never runs again.
         let is_stopping = desired.must_stop() || self.state != WorkerState::Running;
-        let operation = match std::mem::replace(&mut self.has_synced, true) {
-            _ if is_stopping => "kill",
-            false => "create",
-            true if has_changed => "update",
-            true => "sync",
-        };
+        let operation = self.operation_type(is_stopping, has_changed);
+        self.has_synced = true;
+
         let outcome = if is_stopping {
+            let waits = self.tracker.trace.waits.clone();
             waits.scope(self.stop(&desired, on_probe)).await
         } else {
-            let (mut changes, starting) = (self.desired.clone(), self.executor.start_lock.clone());
-            let expiry = deadline::wait_until_exceeded(self.desired.clone(), self.start_time());
-            let interrupt = async move {
-                tokio::select! {
-                    _ = changes.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => {}
-                    () = expiry => {}
-                }
-                drop(starting.lock().await);
-            };
-            tokio::select! {
-                biased;
-                outcome = waits.scope(self.run(&desired, on_probe)) => outcome,
-                () = interrupt => Ok(Next::IMMEDIATELY),
-            }
+            self.run_until_interrupted(&desired, on_probe).await
         };
         metrics::histogram!("kubelet_pod_worker_duration_seconds", "operation_type" => operation)
             .record(started.elapsed());
+
+        // The trace also shows what a Pod that should run still waits for between its syncs, such as a readiness probe.
         if !is_stopping {
             self.tracker.trace.observe_wait(&desired.pod, &self.tracker.previous, outcome.as_ref().err());
         }
         self.tracker.trace.finish(outcome.as_ref().err());
+
         match outcome {
+            // Every Pod is synced periodically, even if nothing requests that.
             Ok(mut next) => {
                 self.failed_syncs = 0;
                 next.requeue_within(self.host.config.sync_period);
                 next
             }
             Err(error) => {
-                let delay = exponential(Duration::from_millis(500), MAX_RETRY_DELAY, self.failed_syncs);
+                let delay = exponential(MIN_RETRY_DELAY, MAX_RETRY_DELAY, self.failed_syncs);
                 self.failed_syncs += 1;
                 tracing::info!(pod = view::formatted(&desired.pod), %error, "failed to sync Pod; retrying");
                 Next { after: Some(delay), finished: false }
@@ -154,58 +148,136 @@ impl PodSyncer {
         }
     }
 
-    /// Syncs a Pod that should be running.
+    /// The label of the next sync in upstream's metric.
+    fn operation_type(&self, is_stopping: bool, has_changed: bool) -> &'static str {
+        if is_stopping {
+            "kill"
+        } else if !self.has_synced {
+            "create"
+        } else if has_changed {
+            "update"
+        } else {
+            "sync"
+        }
+    }
+
+    /// Syncs a Pod that should be running, but cancels the sync if the Pod has to stop meanwhile. Otherwise a step that
+    /// hangs, such as an image pull or a hook, would keep it from stopping.
+    async fn run_until_interrupted(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<Next> {
+        let mut changes = self.desired.clone();
+        let start_lock = self.executor.start_lock.clone();
+        let deadline_exceeded = deadline::wait_until_exceeded(self.desired.clone(), self.start_time());
+
+        let interrupt = async move {
+            // The Pod is deleted or evicted, or exceeds its `activeDeadlineSeconds`.
+            tokio::select! {
+                _ = changes.wait_for(|newer| newer.must_stop() || newer.evicted.is_some()) => {}
+                () = deadline_exceeded => {}
+            }
+
+            // A `StartContainer` call in progress may finish, because the runtime records a cancelled one as a failure.
+            drop(start_lock.lock().await);
+        };
+
+        // Within the scope of `waits`, each step can record in the Pod's trace what it waits for.
+        let waits = self.tracker.trace.waits.clone();
+        tokio::select! {
+            // The sync is polled first, so that it can begin to stop a Pod that is evicted or expired already.
+            biased;
+            outcome = waits.scope(self.run(desired, on_probe)) => outcome,
+            // The next sync stops the Pod. It continues from whatever this one has left in the runtime.
+            () = interrupt => Ok(Next::IMMEDIATELY),
+        }
+    }
+
+    /// Syncs a Pod that should be running: observes its containers, plans what to start and kill, does that, and reports
+    /// the Pod's status.
     async fn run(&mut self, desired: &Desired, on_probe: &probe::OutcomeCallback) -> Result<Next> {
         let pod = &desired.pod;
-        let failures = Default::default();
-        let ctx = SyncContext { desired, failures: &failures, stopping: false, on_probe };
-        if let Some((reason, message)) = &desired.rejected {
-            self.reject(ctx, reason, message);
+        let no_failures = Default::default();
+        let ctx = SyncContext { desired, failures: &no_failures, stopping: false, on_probe };
+
+        // Wherever this function returns `IMMEDIATELY`, the worker is `Stopping`, and the next sync cleans up.
+        if self.stop_if_not_runnable(ctx) {
             return Ok(Next::IMMEDIATELY);
         }
-        if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
-            // It finished before this kubelet started.
-            self.state = WorkerState::Stopping;
-            return Ok(Next::IMMEDIATELY);
-        }
-        if let Some(failure) = self.failure(desired) {
-            self.host.api.events.pod(pod, None, desired.evicted.is_some(), failure.reason, failure.message.clone());
-            (self.tracker.failure, self.state) = (Some(failure), WorkerState::Stopping);
-            return Ok(Next::IMMEDIATELY);
-        }
+
+        // Observe. The runtime is the source of truth. The Pod is synced again at its deadline, if it has one.
         let mut state = read_pod_state(&self.host, pod).await?;
         let mut next = Next { after: deadline::remaining(pod, self.start_time()), finished: false };
         self.resize(pod, &mut state, &mut next).await?;
+
+        // Plan, without the containers that must still wait after a crash or a failed pull.
         let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
         self.executor.apply_backoff(pod, &state, &mut plan, &mut next);
+
+        // The status says why containers cannot start. That is a copy, because the executor changes its own below.
         let failures = self.executor.failures.clone();
         let ctx = SyncContext { failures: &failures, ..ctx };
         let status = self.tracker.status(ctx, &state);
+
+        // The Pod has succeeded or failed: its containers have exited, and none is to be restarted.
         if view::is_terminal_phase(status.phase.as_deref().unwrap_or_default()) {
             self.tracker.report(desired, status);
             self.state = WorkerState::Stopping;
             return Ok(Next::IMMEDIATELY);
         }
+
         if has_work(&plan, &state) {
+            // The work may take long, so the status from before it is reported first.
             self.tracker.report(desired, status);
             let executed = self.execute(ctx, plan, state, &mut next).await;
+
+            // The node cannot attach another volume. The Pod is rejected, so that its controller can replace it.
             if matches!(&executed, Err(crate::error::Error::Pod(message)) if message == ATTACH_LIMIT) {
                 self.reject(ctx, "VolumeAttachmentLimitExceeded", ATTACH_LIMIT);
                 return Ok(Next::IMMEDIATELY);
             }
+
+            // Even a plan that has failed may have changed containers, so its error is returned only after the report.
             state = read_pod_state(&self.host, pod).await?;
             self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
             gc::remove_old_attempts(&self.host, pod, &state).await?;
             executed?;
         } else {
+            // Nothing is to be started or killed. The status and the volumes, such as a ConfigMap's, are kept current.
             self.executor.forget_failures(&state);
             self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
             self.host.volume_manager.refresh(pod).await?;
         }
+
+        // Init containers often exit quickly, and polling notices that sooner than the runtime's periodic list would.
         if let Some(age) = init_age(pod, &state) {
             next.requeue_within((age / 4).clamp(INIT_POLL_BOUNDS.0, INIT_POLL_BOUNDS.1));
         }
         Ok(next)
+    }
+
+    /// Begins to stop a Pod that was not deleted but must not run. Returns whether it has.
+    fn stop_if_not_runnable(&mut self, ctx: SyncContext<'_>) -> bool {
+        let desired = ctx.desired;
+
+        // The manager has not admitted it.
+        if let Some((reason, message)) = &desired.rejected {
+            self.reject(ctx, reason, message);
+            return true;
+        }
+
+        // It finished before this kubelet started.
+        if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
+            self.state = WorkerState::Stopping;
+            return true;
+        }
+
+        // It was evicted, or has exceeded its deadline.
+        if let Some(failure) = self.failure(desired) {
+            let is_warning = desired.evicted.is_some();
+            self.host.api.events.pod(&desired.pod, None, is_warning, failure.reason, failure.message.clone());
+            self.tracker.failure = Some(failure);
+            self.state = WorkerState::Stopping;
+            return true;
+        }
+        false
     }
 
     /// Executes a plan, and keeps the status current meanwhile.
@@ -217,11 +289,17 @@ impl PodSyncer {
         next: &mut Next,
     ) -> Result<()> {
         let pod = &ctx.desired.pod;
-        let (span, before) = (self.tracker.trace.span(pod), state.clone());
+        let span = self.tracker.trace.span(pod);
+
+        let before = state.clone();
         let prepare = self.executor.prepare(pod, &mut plan, &mut state, next).instrument(span.clone());
-        let Some(prepared) = self.tracker.report_during(ctx, &before, prepare).await? else { return Ok(()) };
+        let Some(prepared) = self.tracker.report_during(ctx, &before, prepare).await? else {
+            return Ok(()); // There is no container to start.
+        };
+
         // Network policies apply only once the Pod's address is reported, so that must not wait for pulls or hooks.
         self.tracker.update_unless_terminal(ctx, &state);
+
         let start = self.executor.start_containers(pod, &plan, prepared, &state, next).instrument(span);
         self.tracker.report_during(ctx, &state, start).await;
         Ok(())

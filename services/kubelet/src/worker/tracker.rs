@@ -187,29 +187,49 @@ impl StatusTracker {
         }
     }
 
-    /// Reports a status, unless the API server has it already.
+    /// Sends a Pod's status to the API server, unless that has it already.
     pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
-        let stored = desired.mirror.as_ref().unwrap_or(&desired.pod);
-        let diverged = self.write_tracker.is_included_in(revision(stored))
-            && stored.status.as_ref().is_some_and(|stored| differs(&self.previous, stored));
-        let is_terminal = view::is_terminal_phase(status.phase.as_deref().unwrap_or_default());
-        let interim_phase = (is_terminal && self.host.has_prepared_claims(&desired.pod)).then(|| {
-            self.interim_phase.as_ref().or(self.previous.phase.as_ref()).map_or("Pending", String::as_str).to_owned()
-        });
-        let is_same = status == self.previous && interim_phase == self.interim_phase;
-        if is_same && !diverged && self.reported_to == Target::for_pod(desired) {
+        let interim_phase = self.interim_phase_for(&desired.pod, &status);
+
+        // An unchanged status is sent again only if another client has overwritten it, or if it is for another object
+        // now, as when a static Pod's mirror Pod was created again.
+        let is_unchanged = status == self.previous && interim_phase == self.interim_phase;
+        if is_unchanged && !self.was_overwritten(desired) && self.reported_to == Target::for_pod(desired) {
             return;
         }
         self.interim_phase = interim_phase;
+
+        // The span is opened first, so that the write which reports the Pod as ready is still in its rollout's trace.
         let span = self.trace.span(&desired.pod);
         self.trace.observe_status(&desired.pod, &status);
+
+        // The metrics count transitions, so they compare the status with the previous one.
         let was_pending = self.previous.phase.as_deref().is_none_or(|phase| phase == "Pending");
         if was_pending && status.phase.as_deref() == Some("Running") {
             metrics::histogram!("kubelet_pod_start_duration_seconds").record(self.first_seen.elapsed());
         }
         count_terminations(&self.previous, &status);
+
         self.previous = status;
         self.send(desired, span, false);
+    }
+
+    /// The phase to report in place of a terminal one while the Pod still has prepared claims: the one that it had before.
+    fn interim_phase_for(&self, pod: &Pod, status: &PodStatus) -> Option<String> {
+        let is_terminal = view::is_terminal_phase(status.phase.as_deref().unwrap_or_default());
+        if !is_terminal || !self.host.has_prepared_claims(pod) {
+            return None;
+        }
+
+        let before = self.interim_phase.as_deref().or(self.previous.phase.as_deref());
+        Some(before.unwrap_or("Pending").to_owned())
+    }
+
+    /// Whether the API's object has another status than this kubelet's last, although it is newer than that write.
+    fn was_overwritten(&self, desired: &Desired) -> bool {
+        let stored = desired.mirror.as_ref().unwrap_or(&desired.pod);
+        self.write_tracker.is_included_in(revision(stored))
+            && stored.status.as_ref().is_some_and(|stored| differs(&self.previous, stored))
     }
 
     /// Writes the last status once more, and then deletes the Pod from the API.
