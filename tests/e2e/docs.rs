@@ -1,6 +1,7 @@
 //! Checks the user documentation against the binaries.
 
 mod reference;
+pub(crate) mod tour;
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

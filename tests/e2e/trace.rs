@@ -22,6 +22,7 @@ fn an_apply_is_one_trace() -> anyhow::Result<()> {
     assert!(trace.len() > 50, "only {} spans", trace.len());
     assert!(trace.iter().any(|span| span.name == "sync pod default/web"));
     assert_eq!(trace.iter().find(|span| span.name.contains("web-")), None);
+    crate::docs::tour::check_spans(&trace)?;
     check_spans(&trace, &[("store", "mvcc.apply", 8), ("controllers", "POST pods", 2)])
 }
 
