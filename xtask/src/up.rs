@@ -142,7 +142,7 @@ fn build(profile: Profile, nodes: Nodes) -> anyhow::Result<()> {
         "xtask: {}",
         match profile {
             _ if profile.directory().join("trireme").is_file() => "rebuilding Trireme if its sources have changed",
-            Profile::Dev => "building Trireme without optimization; a first build takes several minutes",
+            Profile::Dev => "building Trireme without optimization; a first build takes up to 15 minutes on two cores",
             _ => "building Trireme; a first build takes many minutes, and far fewer with --dev",
         }
     );

@@ -18,7 +18,7 @@ use crate::{
 };
 
 const PASS_LISTS: [Option<&str>; 5] = [None, Some("extended"), Some("dra"), Some("netpol"), Some("dual-stack")];
-const STATES: [&str; 3] = ["fails", "cannot run here", "does not apply"];
+const STATES: [&str; 3] = ["fails", "lacks a prerequisite", "does not apply"];
 const NOT_RUN: &str = "not run yet";
 
 struct Exception<'a> {
@@ -86,11 +86,10 @@ mod tests {
 
     #[test]
     fn a_pass_takes_precedence_and_a_test_without_a_state_is_named() {
-        let exceptions = parse("header\ncannot run here\tIt needs SSH.\t[ssh]\tnode").unwrap();
+        let exceptions = parse("header\nlacks a prerequisite\tIt needs SSH.\t[ssh]\tnode").unwrap();
         let text =
             render(&["[ssh] node a", "[ssh] node b", "[ssh] c"], &["[ssh] node a".to_owned()].into(), &exceptions);
-        let expected =
-            "not run yet: [ssh] c\n    1 cannot run here\n          1 It needs SSH.\n    1 not run yet\n    1 passes\n";
+        let expected = "not run yet: [ssh] c\n    1 lacks a prerequisite\n          1 It needs SSH.\n    1 not run yet\n    1 passes\n";
         assert_eq!(text, expected);
         assert!(parse("header\nskipped\tNo reason.\ttext").is_err());
     }
