@@ -33,15 +33,17 @@ use crate::types::{Body, Context, RawResponse, Request};
 // === impl Engine ===
 
 impl Engine {
-    /// Executes a request that has been authenticated and authorized.
+    /// Executes a request that has been authenticated and authorized, by passing it to the handler of its path and verb.
     pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<ApiResponse, Status> {
         let info = &request.info;
         let components = self.components()?;
+
+        // Paths that name no kind of this server, such as discovery, health checks and aggregated APIs.
         if !info.is_resource {
             return self.serve_non_resource(request).await;
         }
-        // The REST endpoint proxies such requests itself.
         if components.handler.is_aggregated(&info.path) {
+            // The REST endpoint proxies such a request itself, so this one has come another way.
             return Err(Status::unknown_resource().with_cause(
                 cause::SERVED_ELSEWHERE,
                 "the path is served by an aggregated API server",
@@ -51,12 +53,16 @@ impl Engine {
         if info.group == change_feed::GROUP {
             return Box::pin(self.read_change_feed(context, request)).await;
         }
+
         let target = self.target(info)?;
         if let Some(warning) = &target.kind.deprecation {
             context.warn(warning);
         }
         check_verb(&target.kind, request)?;
         check_name(request)?;
+
+        // Kinds that are not stored, such as TokenReview, and subresources such as a Pod's binding have their own
+        // handlers. A request that no handler takes, such as one for a scale, continues with the generic verbs.
         if component_status::is_component_status(&target.kind) {
             return self.component_statuses(context, &target, request).await;
         }
@@ -66,42 +72,17 @@ impl Engine {
         {
             return outcome;
         }
+
         match info.verb.as_str() {
             "get" => self.handle_get(context, &target, request).await,
-            "list" => {
-                let options = ListOptions::read(request)?;
-                let list = self.list_objects(context, &target, &options).await?;
-                let mut list = self.list_to_requested_version(list).await?;
-                if cause_annotation::is_requested(request) {
-                    list.items = list.items.iter().map(annotate).collect();
-                }
-                Ok(ApiResponse::List(Box::new(list)))
-            }
-            "watch" => {
-                if !self.gates.watch_list && request.rpc.is_none() {
-                    options::reject_watch_list(request)?;
-                }
-                let options = ListOptions::read(request)?;
-                let mut watcher = self.watch_objects(context, &target, &options).await?;
-                watcher.flow_guard = self.limits.register_watch(request);
-                watcher.annotates_causes = cause_annotation::is_requested(request);
-                Ok(ApiResponse::Watch(Box::new(watcher)))
-            }
+            "list" => self.handle_list(context, &target, request).await,
+            "watch" => self.handle_watch(context, &target, request).await,
             // Boxed, so that reads do not allocate and copy the much larger futures of writes.
             "create" => Box::pin(self.handle_create(context, &target, request)).await,
             "update" => Box::pin(self.handle_update(context, &target, request)).await,
             "patch" => Box::pin(self.handle_patch(context, &target, request)).await,
             "delete" => Box::pin(self.handle_delete(context, &target, request)).await,
-            "deletecollection" => {
-                let list = ListOptions::read(request)?;
-                let options = DeleteOptions::read(request)?;
-                if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
-                    context.warn(warning);
-                }
-                let response =
-                    Box::pin(self.delete_collection(context, &target, &list, &options, RunAdmission::Yes)).await?;
-                Ok(ApiResponse::List(Box::new(self.list_to_requested_version(response).await?)))
-            }
+            "deletecollection" => Box::pin(self.handle_delete_collection(context, &target, request)).await,
             _ => Err(method_not_allowed()),
         }
     }
@@ -156,6 +137,31 @@ impl Engine {
         Ok(object_response(200, &target.kind, mutation::response_object(&target.kind, stored)))
     }
 
+    async fn handle_list(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
+        let options = ListOptions::read(request)?;
+        let list = self.list_objects(context, target, &options).await?;
+
+        let mut list = self.list_to_requested_version(list).await?;
+        if cause_annotation::is_requested(request) {
+            list.items = list.items.iter().map(annotate).collect();
+        }
+        Ok(ApiResponse::List(Box::new(list)))
+    }
+
+    async fn handle_watch(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
+        // The feature gate WatchList applies only to REST.
+        if !self.gates.watch_list && request.rpc.is_none() {
+            options::reject_watch_list(request)?;
+        }
+
+        let options = ListOptions::read(request)?;
+        let mut watcher = self.watch_objects(context, target, &options).await?;
+        watcher.flow_guard = self.limits.register_watch(request);
+        watcher.annotates_causes = cause_annotation::is_requested(request);
+        Ok(ApiResponse::Watch(Box::new(watcher)))
+    }
+
+    /// Decodes the object in a request's body, and creates it.
     async fn handle_create(
         &self,
         context: &Context,
@@ -163,20 +169,32 @@ impl Engine {
         request: &Request,
     ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "CreateOptions")?;
+
+        // This is a closure because a retry, after a generated name has collided, decodes the body again.
         let decode = || -> Result<Value, Status> {
             let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
+            // A client that reads causes as an annotation may send it back, but it is never stored.
             if cause_annotation::is_requested(request) {
                 cause_annotation::remove(&mut new);
             }
             mutation::dedup_owners(context, &mut new, false);
             Ok(new)
         };
+
+        // A Pod whose request differs from a recent one only in the name is copied from their shared template.
         let instance = self.templates.find(context, &target.kind, request);
-        let object = instance.as_ref().map_or_else(decode, |instance| instance.object(context, decode))?;
+        let object = match &instance {
+            Some(instance) => instance.object(context, decode)?,
+            None => decode()?,
+        };
+        let template = instance.as_ref().and_then(Instance::shared);
+
+        // If the client has sent no trace context, the object may show which trace the request belongs to.
         let span = self.open_deferred_span(context, &object);
-        let new = NewObject { object, decode: &decode, template: instance.as_ref().and_then(Instance::shared) };
-        let result = self.create_new(context, target, new, &options, RunAdmission::Yes).instrument(span).await?;
-        Ok(object_response(201, &target.kind, result))
+
+        let new = NewObject { object, decode: &decode, template };
+        let created = self.create_new(context, target, new, &options, RunAdmission::Yes).instrument(span).await?;
+        Ok(object_response(201, &target.kind, created))
     }
 
     async fn handle_update(
@@ -197,23 +215,29 @@ impl Engine {
         self.handle_change(context, target, request, &mut Put::new(&read)?, &options).await
     }
 
+    /// Serves a PATCH, whose content type selects a server-side apply or one of the three kinds of patch.
     async fn handle_patch(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
+        // For the subresource `scale`, the body describes a Scale and not the object itself.
         let body_target = target_of_body(target, request)?;
-        let (mut change, options): (Box<dyn Change + '_>, _) =
-            if options::media_type(&request.content_type) == apply::APPLY_MEDIA_TYPE {
-                let mut configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
-                // Otherwise the managed fields would list the annotation.
-                if cause_annotation::is_requested(request) {
-                    cause_annotation::remove(&mut configuration.desired);
-                }
-                let options = configuration.options.clone();
-                (Box::new(configuration), options)
-            } else {
-                patch::check_patch_type(&target.kind, request)?;
-                let patch = Patch::read(context, &body_target.kind, request)?;
-                let options = patch.options.clone();
-                (Box::new(patch), options)
-            };
+
+        let options;
+        let mut change: Box<dyn Change + '_>;
+        if options::media_type(&request.content_type) == apply::APPLY_MEDIA_TYPE {
+            let mut configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
+
+            // A client that reads causes as an annotation may send it back, and the managed fields must not list it.
+            if cause_annotation::is_requested(request) {
+                cause_annotation::remove(&mut configuration.desired);
+            }
+            options = configuration.options.clone();
+            change = Box::new(configuration);
+        } else {
+            patch::check_patch_type(&target.kind, request)?;
+            let patch = Patch::read(context, &body_target.kind, request)?;
+            options = patch.options.clone();
+            change = Box::new(patch);
+        }
+
         self.handle_change(context, target, request, &mut *change, &options).await
     }
 
@@ -263,6 +287,22 @@ impl Engine {
             Deleted::Object(body) => object_response(code, &target.kind, body),
             Deleted::Status(status) => ApiResponse::Status(status),
         })
+    }
+
+    async fn handle_delete_collection(
+        &self,
+        context: &Context,
+        target: &Target,
+        request: &Request,
+    ) -> Result<ApiResponse, Status> {
+        let selection = ListOptions::read(request)?;
+        let options = DeleteOptions::read(request)?;
+        if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
+            context.warn(warning);
+        }
+
+        let deleted = self.delete_collection(context, target, &selection, &options, RunAdmission::Yes).await?;
+        Ok(ApiResponse::List(Box::new(self.list_to_requested_version(deleted).await?)))
     }
 }
 
