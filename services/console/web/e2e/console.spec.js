@@ -402,7 +402,7 @@ test("no page is wider than a phone", async ({ page }) => {
   await page.setViewportSize({ width: 390, height: 800 });
   const open = await signIn(page);
   const object = "/resources/deployments.apps/web?ns=default";
-  for (const path of ["/", "/applies", "/timeline", "/resources/events", object, `${object}&tab=history`]) {
+  for (const path of ["/", "/applies", "/timeline", "/actors", "/resources/events", object, `${object}&tab=history`]) {
     await open(path);
     await expect(page.locator("main .card").first()).toBeVisible();
     await expect(page.locator(".loading")).toHaveCount(0);
