@@ -105,6 +105,25 @@ async fn field_selectors_accept_only_known_fields() {
 }
 
 #[tokio::test]
+async fn a_table_of_storage_classes_marks_the_effective_default() {
+    const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
+    let cluster = Cluster::start().await;
+    // The class `a` is the newer default, and also wins a tie.
+    for (name, is_default) in [("b", "true"), ("a", "true"), ("c", "false")] {
+        let metadata =
+            json!({"name": name, "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}});
+        cluster.post(CLASSES, &json!({"metadata": metadata, "provisioner": "example.test"})).await;
+    }
+    let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+
+    let list = cluster.send("GET", CLASSES, &accept, "").await.json();
+    assert_eq!([0, 1, 2].map(|row| &list["rows"][row]["cells"][0]), ["a (default)", "b", "c"]);
+
+    let single = cluster.send("GET", &format!("{CLASSES}/a"), &accept, "").await.json();
+    assert_eq!(single["rows"][0]["cells"][0], "a");
+}
+
+#[tokio::test]
 async fn serves_tables_metadata_and_yaml() {
     let cluster = Cluster::shared().await;
     let maps = cluster.namespace("tables-metadata").await;

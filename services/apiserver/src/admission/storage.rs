@@ -11,7 +11,7 @@ use trireme_machinery::{meta, resources};
 
 use super::{Attributes, Operation, Plugin, default_class};
 use crate::pod::text;
-use crate::types::Objects;
+use crate::types::{Objects, Stored};
 
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 const BETA_DEFAULT_CLASS_ANNOTATION: &str = "storageclass.beta.kubernetes.io/is-default-class";
@@ -46,12 +46,17 @@ impl Plugin for DefaultStorageClass {
             return Ok(());
         }
         let classes = self.objects.reader().list(&self.classes, None);
-        let class = default_class::select(&classes, &[DEFAULT_CLASS_ANNOTATION, BETA_DEFAULT_CLASS_ANNOTATION]);
+        let class = default_storage_class(&classes);
         if let (Some(class), Some(claim)) = (class, attributes.object.as_deref_mut()) {
             claim["spec"]["storageClassName"] = json!(class);
         }
         Ok(())
     }
+}
+
+/// The name of the class that a claim without one gets.
+pub(crate) fn default_storage_class(classes: &[Arc<Stored>]) -> Option<String> {
+    default_class::select(classes, &[DEFAULT_CLASS_ANNOTATION, BETA_DEFAULT_CLASS_ANNOTATION])
 }
 
 /// Adds the finalizer that a controller removes once the object is no longer in use.

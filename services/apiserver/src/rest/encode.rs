@@ -96,6 +96,7 @@ pub(super) fn list(response: &ListResponse, options: &EncodeOptions) -> Vec<u8> 
         (Representation::Table(version), _) => {
             let objects = response.items.iter().map(|item| versioned_body(&response.kind, item).value());
             let mut table = tables::render(&response.kind, objects, options.include, version, options.now);
+            tables::mark_default_class(&response.kind, &response.items, &mut table);
             table["metadata"] = Value::Object(response.metadata());
             value(&table, encoding)
         }

@@ -1,11 +1,15 @@
 //! Responses for `Accept: …;as=Table` and `;as=PartialObjectMetadata`.
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use trireme_kinds::{Column, Kind};
 use trireme_machinery::status::Status;
 
+use crate::admission::storage::default_storage_class;
 use crate::describe::describe;
+use crate::types::Stored;
 
 /// What each row includes besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,6 +54,21 @@ pub(crate) fn render(
     // Assigned separately, because `json!` would copy the rows.
     table["rows"] = objects.into_iter().map(|object| row(kind, object, include, version, now)).collect();
     table
+}
+
+/// Marks the default in the table of a list of StorageClasses. Several can claim to be the default, so a single object's
+/// table has no mark, as in Kubernetes.
+pub(crate) fn mark_default_class(kind: &Kind, objects: &[Arc<Stored>], table: &mut Value) {
+    if kind.group != "storage.k8s.io" || kind.plural != "storageclasses" {
+        return;
+    }
+    let Some(name) = default_storage_class(objects) else { return };
+
+    for row in table["rows"].as_array_mut().into_iter().flatten() {
+        if row["cells"][0] == name {
+            row["cells"][0] = json!(format!("{name} (default)"));
+        }
+    }
 }
 
 /// The column definitions of a kind.
