@@ -12,10 +12,12 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
+use trireme_testkit::poll;
 
 use crate::stack::{Container, Stack, docker};
 
 const DELAY: Duration = Duration::from_millis(150);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 const DURATION: Duration = Duration::from_secs(600);
 /// The lease duration, and 15 s more.
 const MAX_WAIT: Duration = Duration::from_secs(15 + 15);
@@ -37,8 +39,13 @@ fn rollouts_continue_with_a_slow_store_and_frozen_workers() -> anyhow::Result<()
         ensure!(Command::new("ip").args(["address", "replace", &address, "dev", "lo"]).status()?.success());
         runtime.spawn(serve(runtime.block_on(TcpListener::bind((address, 2379)))?, store));
     }
-    let result = Stack::up_with(Some("slow-store.yaml")).and_then(|stack| {
+    // Both API servers are replaced, so their clients can be unhealthy for a while, and `up` then fails at once.
+    let slow_stack = poll::until("a healthy stack", START_TIMEOUT, || {
+        let stack = Stack::up_with(Some("slow-store.yaml"))?;
         stack.scale_workers(4)?;
+        Ok(stack)
+    });
+    let result = slow_stack.and_then(|stack| {
         for n in 0..DEPLOYMENTS {
             stack.kubectl(&format!("create namespace slow-{n}"))?.ok()?;
             stack.kubectl(&format!("create deployment slow -n slow-{n} --image trireme.local/echo:1"))?.ok()?;
@@ -49,11 +56,19 @@ fn rollouts_continue_with_a_slow_store_and_frozen_workers() -> anyhow::Result<()
         let result = runtime.block_on(roll(&stack));
         ensure!(!freezing.is_finished(), "{:?}", runtime.block_on(freezing));
         freezing.abort();
-        result.with_context(|| stack.compose(&["logs", "--since=60s", "controllers"]).unwrap_or_default())
+        result.with_context(|| describe(&stack).unwrap_or_else(|error| format!("{error:#}")))
     });
     // The next test starts a stack without the proxies.
     stack.compose(&["down", "--volumes", "--timeout=0"])?;
     result
+}
+
+/// What a late rollout may be waiting for.
+fn describe(stack: &Stack) -> anyhow::Result<String> {
+    let objects = stack.kubectl("get nodes,pods --all-namespaces -o wide")?.ok()?;
+    let warnings = stack.kubectl("get events --all-namespaces --field-selector type=Warning")?.ok()?;
+    let logs = stack.compose(&["logs", "--since=60s", "controllers", "scheduler", "node"])?;
+    Ok([logs, objects, warnings].join("\n"))
 }
 
 /// Starts a rollout every five seconds, and times every change of a Deployment or ReplicaSet until it is observed.
