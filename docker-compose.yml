@@ -11,6 +11,8 @@ x-service: &service
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   environment: &environment
+    # For Prometheus.
+    TRIREME_METRICS_PORT: 10280
     TRIREME_OTLP_ENDPOINT: http://jaeger:4317
     TRIREME_TRACE_DETAIL: ${TRIREME_TRACE_DETAIL:-compact}
     TRIREME_TRACE_NAMES: ${TRIREME_TRACE_NAMES:-workload}
@@ -541,11 +543,43 @@ services:
       - traces:/tmp
       - ./images/jaeger/config.yaml:/etc/jaeger.yaml:ro,z
       - ./images/jaeger/ui.json:/etc/jaeger-ui.json:ro,z
+    # Raise this when one of those files changes, so that `up` replaces the container.
+    labels: {trireme.dev/config-version: "1"}
     ports:
       - "127.0.0.1:${TRIREME_JAEGER_PORT:-16686}:16686"
     healthcheck:
       <<: *health
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:13133/status"]
+    deploy:
+      resources:
+        limits:
+          memory: 1g
+
+  # Every replica's metrics, and those of Jaeger's Monitor tab, kept for two days: http://localhost:19090
+  prometheus:
+    image: prom/prometheus:v3.6.0
+    environment: *direct
+    restart: unless-stopped
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    command:
+      - --config.file=/etc/prometheus.yaml
+      - --storage.tsdb.path=/tmp/prometheus
+      - --storage.tsdb.retention.time=2d
+      - --storage.tsdb.retention.size=1GB
+      - --log.level=warn
+    volumes:
+      - metrics:/tmp
+      - ./images/prometheus/config.yaml:/etc/prometheus.yaml:ro,z
+    # Raise this when that file changes, so that `up` replaces the container.
+    labels: {trireme.dev/config-version: "1"}
+    ports:
+      # Prometheus' usual port is often taken, as by Cockpit.
+      - "127.0.0.1:${TRIREME_PROMETHEUS_PORT:-19090}:9090"
+    healthcheck:
+      <<: *health
+      test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:9090/-/ready"]
     deploy:
       resources:
         limits:
@@ -666,6 +700,7 @@ volumes:
   nodes:
   instances:
   traces:
+  metrics:
   postgres:
   # The CAs and the administrator's kubeconfig. Only `pki` and the backup services mount it.
   pki:

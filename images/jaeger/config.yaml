@@ -5,7 +5,11 @@ service:
     traces:
       receivers: [otlp]
       processors: [batch]
-      exporters: [jaeger_storage_exporter]
+      exporters: [jaeger_storage_exporter, spanmetrics]
+    # For the Monitor tab: Prometheus scrapes these metrics, and Jaeger queries it for them.
+    metrics/spans:
+      receivers: [spanmetrics]
+      exporters: [prometheus]
   telemetry:
     resource:
       service.name: jaeger
@@ -22,6 +26,7 @@ extensions:
   jaeger_query:
     storage:
       traces: disk
+      metrics: prometheus
     http:
       endpoint: 0.0.0.0:16686
   jaeger_storage:
@@ -35,6 +40,12 @@ extensions:
           ephemeral: false
           ttl:
             spans: 48h
+    metric_backends:
+      prometheus:
+        prometheus:
+          endpoint: http://prometheus:9090
+          normalize_calls: true
+          normalize_duration: true
 
 receivers:
   otlp:
@@ -45,6 +56,13 @@ receivers:
 processors:
   batch:
 
+connectors:
+  spanmetrics:
+    metrics_flush_interval: 15s
+    metrics_expiration: 1h
+
 exporters:
   jaeger_storage_exporter:
     trace_storage: disk
+  prometheus:
+    endpoint: 0.0.0.0:8889

@@ -19,6 +19,13 @@ COPY bin/jaeger /cmd/jaeger/jaeger-linux
 USER 10001
 ENTRYPOINT ["/cmd/jaeger/jaeger-linux"]
 
+FROM base AS prometheus
+RUN apt-get update -qq \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends prometheus \
+    && rm -rf /var/lib/apt/lists/* /usr/bin/promtool
+USER nobody
+ENTRYPOINT ["prometheus"]
+
 # Debian 12, as in the official image. Debian 13's PostgreSQL could not open the volumes that this one has written.
 FROM debian:bookworm-slim AS postgres
 RUN mkdir /etc/postgresql-common && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \

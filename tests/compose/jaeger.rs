@@ -1,6 +1,9 @@
 //! Queries Jaeger's API.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -43,6 +46,38 @@ pub(crate) fn changes() -> anyhow::Result<Vec<Span>> {
         .collect())
 }
 
+/// The services in the graph of the tab System Architecture.
+pub(crate) fn connected_services() -> anyhow::Result<BTreeSet<String>> {
+    let response = get("/api/dependencies?lookback=604800000")?;
+    let links = response["data"].as_array().context("no dependencies")?;
+    Ok(links
+        .iter()
+        .flat_map(|link| [&link["parent"], &link["child"]])
+        .filter_map(Value::as_str)
+        .map(str::to_owned)
+        .collect())
+}
+
+/// The operations of all services.
+pub(crate) fn operations() -> anyhow::Result<BTreeSet<String>> {
+    let mut operations = BTreeSet::new();
+    for service in names(&get("/api/services")?)? {
+        operations.extend(names(&get(&format!("/api/services/{service}/operations"))?)?);
+    }
+    Ok(operations)
+}
+
+fn names(response: &Value) -> anyhow::Result<Vec<String>> {
+    serde_json::from_value(response["data"].clone()).context("no list of names")
+}
+
+/// The highest rate of calls that the Monitor tab shows for a service in the last hour, with its default kind of span.
+pub(crate) fn highest_call_rate(service: &str) -> anyhow::Result<f64> {
+    let response = get(&format!("/api/metrics/calls?service={service}&lookback=3600000&step=15000&ratePer=600000"))?;
+    let points = response["metrics"][0]["metricPoints"].as_array().with_context(|| response.to_string())?;
+    Ok(points.iter().filter_map(|point| point["gaugeValue"]["doubleValue"].as_f64()).fold(0.0, f64::max))
+}
+
 fn spans(trace: &Value) -> anyhow::Result<Vec<Span>> {
     let services = trace["processes"].as_object().context("processes")?;
     trace["spans"].as_array().context("spans")?.iter().map(|span| decode_span(span, services)).collect()
@@ -77,8 +112,13 @@ fn decode_span(span: &Value, services: &serde_json::Map<String, Value>) -> anyho
 
 /// Sends a request to Jaeger on the port that the Compose file publishes.
 fn get(path: &str) -> anyhow::Result<Value> {
+    get_from(16686, path)
+}
+
+/// Reads JSON from a published port.
+pub(crate) fn get_from(port: u16, path: &str) -> anyhow::Result<Value> {
     use std::io::{Read as _, Write as _};
-    let mut stream = std::net::TcpStream::connect(("127.0.0.1", 16686))?;
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
     let mut response = String::new();

@@ -19,6 +19,7 @@ mod load_balancer;
 mod main_use;
 mod manual;
 mod migrations;
+mod monitoring;
 mod one_container;
 #[path = "../pages/mod.rs"]
 mod pages;

@@ -23,7 +23,7 @@ fn one_setting_selects_published_images() -> anyhow::Result<()> {
             }
         }
         third_party.sort();
-        assert_eq!(third_party, ["balancer", "jaeger", "nats", "postgres"]);
+        assert_eq!(third_party, ["balancer", "jaeger", "nats", "postgres", "prometheus"]);
     }
     Ok(())
 }

@@ -160,7 +160,7 @@ pub fn serve(
     });
     let (config, guard) = tls.map_or((None, None), |tls| (Some(tls.config), tls.guard));
     Box::pin(async move {
-        shutdown.run_until_cancelled(accept(listener, config, guard, router)).await;
+        shutdown.run_until_cancelled(accept(listener, config, Access::from(guard), router)).await;
     })
 }
 
@@ -174,10 +174,34 @@ pub fn serve_guarded(
     guard: Guard,
     router: Router,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(accept(listener, tls, Some(guard), router))
+    Box::pin(accept(listener, tls, Access::Guarded(guard), router))
 }
 
-async fn accept(listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>, guard: Option<Guard>, router: Router) {
+/// Serves `router` to every caller over plain HTTP, until the future is dropped.
+pub(crate) async fn serve_public(listener: TcpListener, router: Router) {
+    accept(listener, None, Access::Public, router).await;
+}
+
+/// Who may read metrics and debug endpoints.
+enum Access {
+    /// Clients with a certificate, or those on this host if there is no TLS.
+    Authenticated,
+    Guarded(Guard),
+    Public,
+}
+
+impl From<Option<Guard>> for Access {
+    fn from(guard: Option<Guard>) -> Self {
+        guard.map_or(Self::Authenticated, Self::Guarded)
+    }
+}
+
+async fn accept(listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>, access: Access, router: Router) {
+    let (trusted, guard) = match access {
+        Access::Authenticated => (false, None),
+        Access::Guarded(guard) => (true, Some(guard)),
+        Access::Public => (true, None),
+    };
     let mut connections = EvictingTasks::new(MAX_CONNECTIONS);
     let readers = Arc::new(Semaphore::new(MAX_READERS));
     loop {
@@ -192,7 +216,7 @@ async fn accept(listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>, g
         };
         let state = ConnectionState {
             router: Arc::clone(&router),
-            trusted: guard.is_some(),
+            trusted,
             guard: guard.clone(),
             chain: Arc::default(),
             readers: Arc::clone(&readers),

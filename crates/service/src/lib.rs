@@ -38,6 +38,7 @@ mod memory;
 mod process;
 pub mod rate_limit;
 mod run;
+mod scrape;
 mod serving;
 mod stack;
 pub mod tasks;

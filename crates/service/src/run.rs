@@ -103,6 +103,7 @@ impl Launcher {
             Err(error) => return report_startup_error(self.name, &error.into()),
         };
         tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting {}", self.name);
+        crate::scrape::serve_if_requested(&context).await;
 
         let outcome = supervise(&context, &force_exit, service(context.clone())).await;
         telemetry.shutdown().await;

@@ -19,8 +19,13 @@ pub(super) const DEBIAN_13: &str = "trixie";
 pub(super) const DEBIAN_12: &str = "bookworm";
 pub(super) const STAND_IN_FILE: &str = "images/stand-ins/Dockerfile";
 /// The repositories of third-party images, and the targets of `images/stand-ins/Dockerfile` that stand in for them.
-const STAND_INS: &[(&str, &str)] =
-    &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats"), ("postgres", "postgres")];
+const STAND_INS: &[(&str, &str)] = &[
+    ("haproxy", "haproxy"),
+    ("jaegertracing/jaeger", "jaeger"),
+    ("nats", "nats"),
+    ("postgres", "postgres"),
+    ("prom/prometheus", "prometheus"),
+];
 
 /// Builds the images in a private engine.
 pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {

@@ -33,6 +33,7 @@ pub(super) const TESTS: &[&str] = &[
 const COMPOSE_TESTS: &[&str] = &[
     "faults::acknowledged_writes_survive_killing_any_container",
     "load_balancer::scaling_down_deletes_the_node_and_moves_its_pods",
+    "monitoring::more_pods_and_rollouts_add_rates_but_no_operations",
     "one_container::a_privileged_container_runs_pods_and_survives_restarts",
     "replacements::nodes_without_the_built_in_network_use_the_standard_directories",
     "restart::down_and_up_keeps_everything",
