@@ -97,6 +97,9 @@ controllers:
     minReplicas: 2
     maxReplicas: 8
     targetCPUUtilizationPercentage: 80
+    # Also adds workers while the average worker has more keys than this in its queues. 0 scales by CPU alone. Any other value
+    # needs the ServiceMonitor and an adapter for the custom metrics API; see docs/guides/helm.md.
+    targetBacklog: 0
   extraArgs: []
   resources:
     requests: { cpu: 100m, memory: 128Mi }

@@ -56,4 +56,14 @@ spec:
         target:
           type: Utilization
           averageUtilization: {{ $autoscaling.targetCPUUtilizationPercentage }}
+    {{- with $autoscaling.targetBacklog }}
+    # A worker that waits for a slow webhook or a slow store uses little CPU, so only its queues show that it is behind.
+    - type: Pods
+      pods:
+        metric:
+          name: workqueue_depth
+        target:
+          type: AverageValue
+          averageValue: {{ int . | quote }}
+    {{- end }}
 {{- end }}

@@ -34,6 +34,9 @@
 {{- if gt (int .minReplicas) (int .maxReplicas) }}
 {{- fail "controllers.autoscaling.minReplicas exceeds maxReplicas" }}
 {{- end }}
+{{- if and .targetBacklog (not .enabled) }}
+{{- fail "controllers.autoscaling.targetBacklog needs controllers.autoscaling.enabled" }}
+{{- end }}
 {{- end }}
 
 {{- if and .Values.apiserver.service.nodePort (eq .Values.apiserver.service.type "ClusterIP") }}

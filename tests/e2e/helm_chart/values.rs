@@ -47,6 +47,7 @@ fn invalid_values_are_rejected_by_name() {
         ("nats.external.url=tls://nats:4222", "nats.enabled must be false"),
         ("nats.enabled=false,nats.external.tlsSecret=tls", "has a Secret but no url"),
         ("controllers.autoscaling.minReplicas=9", "minReplicas exceeds maxReplicas"),
+        ("controllers.autoscaling.targetBacklog=50", "targetBacklog needs controllers.autoscaling.enabled"),
         ("apiserver.service.nodePort=30443", "needs the type NodePort"),
         ("monitoring.prometheusRule.enabled=true", "needs monitoring.serviceMonitor"),
     ] {
@@ -83,6 +84,15 @@ fn autoscaling_omits_the_replica_count() -> anyhow::Result<()> {
     let manifests = template(&["--set=controllers.autoscaling.enabled=true", "--show-only=templates/controllers.yaml"]);
     let manifests = manifests.ok()?;
     assert!(manifests.contains("kind: HorizontalPodAutoscaler") && !manifests.contains(" replicas:"), "{manifests}");
+    assert!(!manifests.contains("workqueue_depth"), "{manifests}");
+    Ok(())
+}
+
+#[test]
+fn autoscaling_can_follow_the_backlog() -> anyhow::Result<()> {
+    let values = "--set=controllers.autoscaling.enabled=true,controllers.autoscaling.targetBacklog=50";
+    let manifests = template(&[values, "--show-only=templates/controllers.yaml"]).ok()?;
+    assert!(manifests.contains("name: workqueue_depth") && manifests.contains("averageValue: \"50\""), "{manifests}");
     Ok(())
 }
 
