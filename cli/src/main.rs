@@ -9,7 +9,7 @@
 //! | `machines` | `token`, `join`, `leave`, `remove`, `recover`, `rotate-keys` |
 //! | `backup` | `backup`, `restore` |
 //! | `inspect` | `why`, `trace`, `history`, `audit`, `dump`, `console`, `plugins` |
-//! | `dev` | `test`, `fork`, `envtest`, `completions` |
+//! | `dev` | `test`, `fork`, `envtest`, `backlog`, `completions` |
 //! | `mcp` | `mcp` |
 //! | `kind` | the wrapper of kubeadm in the node image for kind |
 //!
@@ -120,6 +120,8 @@ enum Command {
     /// Runs controller-runtime's envtest on Trireme, or prints a directory for KUBEBUILDER_ASSETS.
     #[allow(clippy::doc_markdown, reason = "this is help text")]
     Envtest(dev::envtest::Options),
+    /// Gives the controller workers a backlog, and shows how fast they drain it.
+    Backlog(dev::backlog::Options),
     /// Runs a component beside envtest's API server.
     #[command(hide = true)]
     EnvtestCompanion(dev::control_plane::companion::Options),
@@ -209,6 +211,7 @@ fn main() -> ExitCode {
         }
         Command::Test(command) => return terminal::own_exit_code(dev::test::run(&command)),
         Command::Fork(options) => return terminal::own_exit_code(dev::fork::run(&options)),
+        Command::Backlog(options) => dev::backlog::run(&options),
         Command::Plugins(options) => inspect::plugins::run(&options),
     };
     terminal::exit_code(result)

@@ -7,6 +7,7 @@
 //!   both compared with Kubernetes, and the time to stop a cluster;
 //! - `tracing` ([`tracing`]): the overhead of recording traces;
 //! - `workers` ([`workers`]): how throughput and memory scale with the number of controller workers;
+//! - `backlog` ([`backlog`]): how much faster four workers drain the example's backlog under Compose (root);
 //! - `recorder` ([`recorder`]): the recorder's overhead, and how its queries scale;
 //! - `scan` ([`scan`]): how a scan by `trireme why` scales with the number of Pods;
 //! - `secrets` ([`secrets`]): how MCP's calls and `trireme dump` scale with the number of Secrets (root);
@@ -23,6 +24,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command that prints")]
 
 mod api;
+mod backlog;
 mod console;
 mod control_plane;
 mod cpu;
@@ -92,6 +94,8 @@ enum Benchmark {
     },
     /// Throughput and memory with one to eight controller workers.
     Workers(workers::Options),
+    /// The rates at which one and four workers drain the example's backlog under Compose, and the loss of a worker.
+    Backlog,
     /// Write throughput with and without the recorder, and history queries as the database grows.
     Recorder(recorder::Options),
     /// The duration of `trireme why` for a namespace with 500 and with 5,000 Pods.
@@ -138,6 +142,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Down(options) => runtime.block_on(single_node::down::measure(&options)),
         Benchmark::Tracing { rounds } => runtime.block_on(tracing::measure(rounds)),
         Benchmark::Workers(options) => runtime.block_on(workers::measure(&options)),
+        Benchmark::Backlog => runtime.block_on(backlog::measure()),
         Benchmark::Recorder(options) => runtime.block_on(recorder::measure(&options)),
         Benchmark::Scan => scan::measure(),
         Benchmark::Secrets => secrets::measure(),

@@ -11,8 +11,8 @@ use trireme_tests::trace::require_complete_trace;
 use crate::{
     jaeger,
     manual::{Terminal, started_stack},
+    monitoring::{SERVICES_OF_AN_APPLY, check_every_replica_is_scraped},
     pages::{Block, Shell, blocks_of},
-    scale::wait_for_balance,
     stack::{Stack, docker},
 };
 
@@ -45,9 +45,14 @@ fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow
     }
     a_command_on_two_api_servers_has_one_root(&stack)?;
 
+    let changes = jaeger::changes()?.len();
     add_workers_under_load(&terminal.shell, &stack, scale)?;
-    let status = stack.compose(&["run", "--rm", "-T", "cli", "trireme", "status", "-o", "json"])?;
-    let status: Value = serde_json::from_str(&status)?;
+    assert_eq!(jaeger::changes()?.len(), changes, "the load is among the user's changes");
+    let connected = jaeger::connected_services()?;
+    assert!(SERVICES_OF_AN_APPLY.iter().all(|service| connected.contains(*service)), "{connected:?}");
+    check_every_replica_is_scraped(&stack)?;
+
+    let status = status(&stack)?;
     let services = status["services"].as_array().context("services")?;
     assert!(services.contains(&json!({"name": "controllers", "status": "Ready", "replicas": WORKERS})), "{status}");
     assert!(services.iter().any(|service| service["name"] == "scheduler"), "{status}");
@@ -62,20 +67,44 @@ fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow
 fn add_workers_under_load(shell: &Shell, stack: &Stack, block: Block) -> anyhow::Result<()> {
     let [load, scale] = block.into_steps()?;
     let mut load = shell.start(&load.command)?;
-    load.wait_for(|output| find_table(output, 1))?;
+    load.wait_for(|output| find_row(output, 1))?;
+    load.wait_for(|output| output.find("An admission webhook delays each Pod"))?;
 
     shell.enter(&scale)?;
-    load.wait_for(|output| find_table(output, WORKERS))?;
+    load.wait_for(|output| find_row(output, WORKERS))?;
 
-    // The load would go on for five minutes.
+    // The workers balance objects, so their numbers of shards can differ widely.
+    poll::until("each worker to have half of an even share", Duration::from_secs(120), || {
+        let status = status(stack)?;
+        let workers = status["workers"].as_array().context("no workers")?;
+        let objects = Vec::from_iter(workers.iter().filter_map(|worker| worker["keys"].as_u64()));
+        let half_share = objects.iter().sum::<u64>() / u64::try_from(2 * WORKERS)?;
+        ensure!(objects.len() == WORKERS && objects.iter().all(|count| *count > half_share), "{objects:?}");
+        Ok(())
+    })?;
+
+    // The load would go on for a minute.
     load.interrupt()?;
-    wait_for_balance(stack, WORKERS)
+    poll::until("the load to clean up", Duration::from_secs(120), || {
+        let left = stack.kubectl("get validatingwebhookconfigurations -o name")?.ok()?;
+        ensure!(left.is_empty(), "{left}");
+        Ok(())
+    })
 }
 
-/// A table in the load's output that lists this many workers.
-fn find_table(output: &str, workers: usize) -> Option<String> {
-    let mut tables = output.split("WORKER").skip(1);
-    tables.find(|table| table.lines().skip(1).take_while(|row| !row.is_empty()).count() == workers).map(str::to_owned)
+fn status(stack: &Stack) -> anyhow::Result<Value> {
+    let status = stack.compose(&["run", "--rm", "-T", "cli", "trireme", "status", "-o", "json"])?;
+    Ok(serde_json::from_str(&status)?)
+}
+
+/// A row in the load's output in which this many workers create Pods.
+fn find_row(output: &str, workers: usize) -> Option<String> {
+    let rows = output.split_once("WORKERS")?.1.lines().skip(1);
+    rows.map(str::to_owned).find(|row| {
+        let cells = Vec::from_iter(row.split_whitespace());
+        let [count, _left, rate, ..] = cells[..] else { return false };
+        count.parse() == Ok(workers) && rate.parse::<f64>().is_ok_and(|rate| rate > 0.0)
+    })
 }
 
 fn a_command_on_two_api_servers_has_one_root(stack: &Stack) -> anyhow::Result<()> {

@@ -104,7 +104,7 @@ const HARMLESS: [(&str, &[&str]); 4] = [
     ),
     (
         "They change only the cluster's objects and records.",
-        &["token create", "token list", "token delete", "remove", "test advance"],
+        &["token create", "token list", "token delete", "remove", "test advance", "backlog"],
     ),
     ("They use a directory as `test server` does.", &["fork", "test explore", "envtest-companion"]),
     (

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use crate::{
     build::{self, Profile},
-    docker::kind,
+    docker::{self, kind},
     netns, paths,
     run::{command, run as execute},
     tools::{
@@ -27,6 +27,9 @@ pub(crate) fn run(profile: Profile, arguments: &[String]) -> anyhow::Result<()> 
     }
     if benchmark == "kind" {
         return run_on_kind(profile, arguments);
+    }
+    if benchmark == "backlog" {
+        return run_on_compose(arguments);
     }
     build::services(profile)?;
     if profile.has_one_binary() {
@@ -52,6 +55,12 @@ fn run_on_kind(profile: Profile, arguments: &[String]) -> anyhow::Result<()> {
     build::trireme(profile)?;
     let bench = load_generator(Profile::Dev)?;
     execute(kind::command_in(&kind::start_engine(profile, &upstream)?, bench).args(arguments))
+}
+
+/// The stack is the unoptimized one that the README starts, whichever profile was chosen.
+fn run_on_compose(arguments: &[String]) -> anyhow::Result<()> {
+    let bench = load_generator(Profile::Dev)?.display().to_string();
+    docker::run_with_engine(&[&[bench], arguments].concat())
 }
 
 /// The upstream binaries that a benchmark compares Trireme with.

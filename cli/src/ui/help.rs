@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run a cluster", &["up", "status", "actors", "list", "down", "delete", "image", "kubeconfig", "config"]),
     ("Find out what happened", &["why", "trace", "history", "audit", "console", "dump", "mcp"]),
-    ("Test", &["test", "fork", "envtest"]),
+    ("Test", &["test", "fork", "envtest", "backlog"]),
     ("Protect data", &["backup", "restore", "rotate-keys"]),
     ("Use several machines", &["token", "join", "leave", "remove", "recover"]),
     ("Install and deploy", &["completions", "plugins", "agent", "node", "pki"]),

@@ -1,48 +1,65 @@
-//! `examples/load.sh` when requests fail. The Compose test `main_use` runs it against a cluster.
+//! `examples/load.sh` against a test server with faults. The Compose test `main_use` runs it as the README does.
 
-use std::{env, fs, os::unix::fs::PermissionsExt as _, process::Command};
+use std::{env, process::Command};
 
-use trireme_testkit::{Output, kubectl};
+use anyhow::Context as _;
+use serde_json::json;
+use trireme_testkit::{installed, kubectl, trireme_binary};
 
 use crate::pages::CHECKOUT;
 
-/// Runs the load for `rounds` rounds. Its `kubectl apply` fails if the arithmetic condition on `round` is true.
-fn run_load(rounds: u32, fails_if: &str) -> anyhow::Result<Output> {
+/// Runs the load as a ServiceAccount, whose creations of ReplicaSets meet one fault. Then lists what the load has left.
+const SCRIPT: &str = r#"set -e
+kubectl create serviceaccount load >/dev/null
+kubectl create clusterrolebinding load --clusterrole cluster-admin --serviceaccount default:load >/dev/null
+echo "$1" | kubectl create -f - >/dev/null
+kubectl config view --raw >kubeconfig
+token=$(kubectl create token load)
+export KUBECONFIG=kubeconfig
+kubectl config set-credentials load --token "$token" >/dev/null
+kubectl config set-context --current --user load >/dev/null
+
+sh "$0" 4 2>&1 || echo "exit status $?"
+kubectl get faults -o 'jsonpath=injected {.items[0].status.injected}{"\n"}'
+kubectl wait namespaces -l example --for=delete --timeout=2m >/dev/null
+echo "left: [$(kubectl get namespaces,validatingwebhookconfigurations -l example -o name)]"
+"#;
+
+fn run_load(action: &str, code: u16) -> anyhow::Result<String> {
+    let fault = json!({
+        "apiVersion": "testing.trireme.dev/v1", "kind": "Fault", "metadata": {"name": "load"},
+        "spec": {"action": action, "code": code, "times": 3, "user": "system:serviceaccount:default:load",
+            "verbs": ["create"], "resources": ["replicasets.apps"]},
+    });
     let directory = tempfile::tempdir()?;
-    fs::write(directory.path().join("round"), "0")?;
+    let trireme = trireme_binary()?;
+    let binaries = trireme.parent().context("no directory")?;
 
-    // The clock counts rounds, so the test does not wait.
-    let kubectl = format!(
-        r#"if [ "$1" = delete ]; then echo deleted >&2; exit; fi
-        cat >/dev/null; round=$(cat round); exit $(({fails_if}))"#
-    );
-    for (name, script) in [
-        ("date", "cat round"),
-        ("sleep", "echo $(($(cat round) + 1)) >round"),
-        ("kubectl", &kubectl),
-        ("trireme", "echo WORKER"),
-    ] {
-        let path = directory.path().join(name);
-        fs::write(&path, format!("#!/bin/sh\n{script}\n"))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
-    }
-
-    let mut load = Command::new("sh");
-    load.arg(format!("{CHECKOUT}/examples/load.sh")).arg(rounds.to_string()).current_dir(&directory);
-    load.env("PATH", format!("{}:{}", directory.path().display(), env::var("PATH")?));
-    kubectl::run(load, "")
+    let mut server = Command::new(&trireme);
+    server.args(["test", "server", "--controllers", "--faults", "--", "sh", "-c", SCRIPT]);
+    server.arg(format!("{CHECKOUT}/examples/load.sh")).arg(fault.to_string()).current_dir(&directory);
+    server.env("PATH", format!("{}:{}:{}", binaries.display(), installed("bin").display(), env::var("PATH")?));
+    server.env("HOME", directory.path());
+    kubectl::run(server, "")?.ok()
 }
 
 #[test]
 fn the_load_continues_after_failed_requests() -> anyhow::Result<()> {
-    let tables = run_load(60, "round % 20 != 19")?.ok()?;
-    assert_eq!(tables, "WORKER\n".repeat(3));
+    let output = run_load("CommitThenFail", 504)?;
+
+    for line in ["An admission webhook delays each Pod", "have created all 10 Pods", "injected 3", "left: []"] {
+        assert!(output.contains(line), "{line}: {output}");
+    }
+    assert!(!output.contains("exit status"), "{output}");
     Ok(())
 }
 
 #[test]
-fn the_load_stops_and_cleans_up_if_every_request_fails() -> anyhow::Result<()> {
-    let error = format!("{:#}", run_load(60, "1")?.ok().unwrap_err());
-    assert!(error.contains("has failed 30 times in a row") && error.contains("deleted"), "{error}");
+fn the_load_stops_and_cleans_up_if_a_request_is_refused() -> anyhow::Result<()> {
+    let output = run_load("Fail", 403)?;
+
+    for line in ["failed to create an object in /apis/apps/v1/", "exit status 1", "left: []"] {
+        assert!(output.contains(line), "{line}: {output}");
+    }
     Ok(())
 }

@@ -43,8 +43,8 @@ use crate::{
 };
 
 /// The default name of the controller workers' group of shard leases.
-const WORKER_GROUP: &str = "trireme-controllers";
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+pub(crate) const WORKER_GROUP: &str = "trireme-controllers";
+pub(crate) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(super) enum ClusterStatus {
