@@ -57,10 +57,29 @@ struct Response {
     allowed: Option<bool>,
     #[serde(default, deserialize_with = "read_status")]
     status: Option<Status>,
-    patch: Option<String>,
+    patch: Option<GoBytes>,
     patch_type: Option<String>,
     audit_annotations: Option<BTreeMap<String, String>>,
     warnings: Option<Vec<String>>,
+}
+
+/// A `[]byte`, in either form that Go's decoder accepts.
+#[derive(Debug, Deserialize)]
+#[serde(untagged, expecting = "expected a base64 string or an array of bytes")]
+enum GoBytes {
+    Base64(String),
+    /// kube-rs sends a patch in this form.
+    Array(Vec<u8>),
+}
+
+impl GoBytes {
+    fn decode(self) -> Result<Vec<u8>, String> {
+        match self {
+            // Go skips line breaks, which MIME encoders such as base64(1) insert.
+            Self::Base64(text) => STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string()),
+            Self::Array(bytes) => Ok(bytes),
+        }
+    }
 }
 
 /// Reads a `Status`, treating `null` fields as absent, as Go does.
@@ -130,7 +149,7 @@ impl ReviewResponse {
     pub(super) fn verify(self, version: Version, uid: &str, mutating: bool) -> Result<Verdict, String> {
         let Self(mut review) = self;
         let Some(response) = review.response.take() else { return Err("webhook response was absent".to_owned()) };
-        let patch = STANDARD.decode(response.patch.unwrap_or_default()).map_err(|error| error.to_string())?;
+        let patch = response.patch.map(GoBytes::decode).transpose()?.unwrap_or_default();
         let mut patch_type = response.patch_type;
         if version == Version::V1 {
             check_uid(uid, response.uid.as_deref())?;

@@ -12,6 +12,18 @@ fn verify(version: Version, mutating: bool, response: Value) -> Result<Verdict, 
     serde_json::from_value::<ReviewResponse>(response).unwrap().verify(version, UID, mutating)
 }
 
+#[test]
+fn a_patch_is_read_in_every_form_that_go_accepts() {
+    for patch in [json!("W3t9XQ=="), json!("W3t9\r\nXQ==\n"), json!(b"[{}]")] {
+        let response = json!({"uid": UID, "allowed": true, "patchType": "JSONPatch", "patch": patch});
+        let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
+        assert_eq!(verify(Version::V1, true, review).unwrap().patch, b"[{}]", "{patch}");
+    }
+
+    let error = serde_json::from_value::<ReviewResponse>(json!({"response": {"patch": [256]}})).unwrap_err();
+    assert!(error.to_string().contains("a base64 string or an array of bytes"), "{error}");
+}
+
 /// The cases and messages of upstream's `TestVerifyAdmissionResponse`.
 #[test]
 fn invalid_response_errors_match_upstream() {
