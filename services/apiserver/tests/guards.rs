@@ -149,6 +149,19 @@ async fn proxy_rejects_loopback_and_link_local_targets() {
 }
 
 #[tokio::test]
+async fn an_eviction_may_have_the_version_v1beta1() {
+    let cluster = Cluster::start().await;
+    cluster.namespace("a").await;
+    create_running_pod(&cluster, "192.0.2.7").await;
+
+    for (version, code) in [("policy/v1alpha1", 400), ("policy/v1beta1", 201)] {
+        let eviction = json!({"apiVersion": version, "kind": "Eviction", "metadata": {"name": "p"}});
+        let response = cluster.post("/api/v1/namespaces/a/pods/p/eviction", &eviction).await;
+        assert_eq!(response.status, code, "{}", response.text);
+    }
+}
+
+#[tokio::test]
 async fn only_a_successful_eviction_consumes_budget() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;

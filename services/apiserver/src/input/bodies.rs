@@ -11,6 +11,8 @@ pub(crate) struct BodyKinds {
     pub(crate) token_request: Arc<Kind>,
     /// `policy/v1` Eviction.
     pub(crate) eviction: Arc<Kind>,
+    /// `policy/v1beta1` Eviction, which has the same fields.
+    pub(crate) beta_eviction: Arc<Kind>,
     /// `v1` Binding.
     pub(crate) binding: Arc<Kind>,
 }
@@ -19,9 +21,13 @@ impl BodyKinds {
     /// Finds their types in the registry's schema.
     #[must_use]
     pub(crate) fn new(registry: &Registry) -> Option<Self> {
+        let eviction = body_kind(registry, "policy", "policy", "Eviction")?;
+        let beta_eviction = Arc::new(Kind { version: "v1beta1".to_owned(), ..eviction.as_ref().clone() });
+
         Some(Self {
             token_request: body_kind(registry, "authentication.k8s.io", "authentication", "TokenRequest")?,
-            eviction: body_kind(registry, "policy", "policy", "Eviction")?,
+            eviction,
+            beta_eviction,
             binding: registry.by_kind("", "v1", "Binding")?,
         })
     }

@@ -26,6 +26,20 @@ const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 const BUDGET_VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 impl Subresources {
+    /// Kubernetes no longer serves `policy/v1beta1`, but it still accepts that body, which client-go's `Evict` sends.
+    fn decode_eviction(&self, context: &Context, request: &Request) -> Result<Value, Status> {
+        let bodies = &self.inner.bodies;
+        let declared = decode::parse(&bodies.eviction, request);
+        if !declared.is_ok_and(|parsed| parsed.value["apiVersion"] == bodies.beta_eviction.api_version()) {
+            return decode::body(context, &bodies.eviction, request);
+        }
+
+        // Admission sees only the current version.
+        let mut eviction = decode::body(context, &bodies.beta_eviction, request)?;
+        eviction["apiVersion"] = json!(bodies.eviction.api_version());
+        Ok(eviction)
+    }
+
     pub(super) async fn evict(
         &self,
         context: &Context,
@@ -33,7 +47,7 @@ impl Subresources {
         kind: &Arc<Kind>,
     ) -> Result<ApiResponse, Status> {
         let info = &request.info;
-        let mut eviction = decode::body(context, &self.inner.bodies.eviction, request)?;
+        let mut eviction = self.decode_eviction(context, request)?;
         ensure_namespace_matches(&mut eviction, &info.namespace)?;
         let admission = self.admission(context, request, kind)?;
         admission.mutate(&mut eviction).await?;
