@@ -132,6 +132,14 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_exact(&mut body).await?;
         let review: Value = serde_json::from_slice(&body).unwrap();
         received.lock().unwrap().push((path.clone(), review.clone()));
+        // These paths are redirected to the rest of the path, whose slashes are escaped.
+        if let Some(location) = path.strip_prefix("/redirect-to:") {
+            let location = location.replace("%2F", "/");
+            let head = format!("HTTP/1.1 307 Temporary Redirect\r\nlocation: {location}\r\ncontent-length: 0\r\n\r\n");
+            stream.write_all(head.as_bytes()).await?;
+            stream.flush().await?;
+            continue;
+        }
         // A review without a `request` is passed as is, and the handler returns the entire response body.
         let request = Some(&review["request"]).filter(|request| !request.is_null());
         let Some(mut response) = respond(&path, request.unwrap_or(&review)) else {

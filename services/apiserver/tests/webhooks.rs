@@ -102,6 +102,35 @@ async fn objects_are_mutated_in_order_and_then_validated() {
 
 /// As in the conformance tests with Pods: a patched object is defaulted like a request body.
 #[tokio::test]
+async fn a_redirect_is_followed_only_within_the_origin() {
+    let cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let hook = Hook::start(|_, _| Some(json!({"allowed": true}))).await;
+    let other = Hook::start(|_, _| Some(json!({"allowed": true}))).await;
+
+    for (case, location, error) in [
+        ("relative", "/final/".to_owned(), None),
+        ("absolute", format!("https://127.0.0.1:{}/final/", hook.port), None),
+        ("foreign", format!("https://127.0.0.1:{}/final/", other.port), Some("a redirect to another origin")),
+        // The location is only the query, so it names the same path again.
+        ("endless", String::new(), Some("stopped after 10 redirects")),
+    ] {
+        let selector = json!({"objectSelector": {"matchLabels": {"case": case}}});
+        let path = format!("/redirect-to:{}", location.replace('/', "%2F"));
+        add_validating(&cluster, case, hook.url_config(&path), &selector).await;
+
+        let response = cluster.post(&maps, &json!({"metadata": {"name": case, "labels": {"case": case}}})).await;
+        match error {
+            None => assert_eq!(response.status, 201, "{case}: {}", response.text),
+            Some(error) => assert!(response.message().contains(error), "{case}: {}", response.text),
+        }
+    }
+
+    assert_eq!(hook.requests("/final/").len(), 2);
+    assert!(other.requests("/final/").is_empty());
+}
+
+#[tokio::test]
 async fn fields_added_by_a_webhook_are_defaulted() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;

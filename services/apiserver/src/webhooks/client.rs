@@ -14,6 +14,7 @@ use trireme_machinery::status::Status;
 use trireme_service::connect::Pool;
 use trireme_service::tls::{Https, Identity, accept_any_server, client_config_with};
 use trireme_telemetry::Hop;
+use url::{Position, Url};
 
 use super::identity::ClientCredentials;
 use super::{Identities, Target, errors};
@@ -30,6 +31,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_ERROR_BYTES: usize = 2048;
 /// The maximum number of webhooks with cached connections.
 const MAX_CLIENTS: usize = 200;
+/// The maximum number of requests in a chain of redirects, as in Go.
+const MAX_REQUESTS: usize = 10;
 /// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
@@ -97,7 +100,7 @@ impl Clients {
         let query = if include_timeout && seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
         let url = format!("{}{}{query}", target.origin, target.path);
         let with_url = |error: CallError| CallError { reason: format!("Post \"{url}\": {}", error.reason), ..error };
-        let exchange = self.exchange(target, &query, body);
+        let exchange = self.exchange_following_redirects(target, format!("{}{query}", target.path), body);
         let (head, body) = match timeout_at(deadline, exchange).await {
             Ok(result) => result.map_err(with_url)?,
             Err(_) => return Err(with_url("context deadline exceeded".to_owned().into())),
@@ -120,7 +123,29 @@ impl Clients {
         Err(CallError { reason: status.message, retryable })
     }
 
-    async fn exchange(&self, target: &Target, query: &str, body: Bytes) -> Result<(response::Parts, Bytes), CallError> {
+    /// Follows the redirects that keep a request's body, as Go's client does. Web frameworks send them for a path that
+    /// lacks its trailing slash.
+    async fn exchange_following_redirects(
+        &self,
+        target: &Target,
+        mut path: String,
+        body: Bytes,
+    ) -> Result<(response::Parts, Bytes), CallError> {
+        for _ in 0..MAX_REQUESTS {
+            let (head, response) = self.exchange(target, &path, body.clone()).await?;
+
+            let keeps_body = matches!(head.status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+            match head.headers.get(header::LOCATION) {
+                Some(location) if keeps_body => path = redirected_path(&target.origin, &path, location)?,
+                _ => return Ok((head, response)),
+            }
+        }
+
+        Err(format!("stopped after {MAX_REQUESTS} redirects").into())
+    }
+
+    /// `path` includes the query.
+    async fn exchange(&self, target: &Target, path: &str, body: Bytes) -> Result<(response::Parts, Bytes), CallError> {
         if outbound::is_isolated() {
             return Err(outbound::ISOLATED.to_owned().into());
         }
@@ -132,7 +157,7 @@ impl Clients {
             None => target.origin.clone(),
         };
         let host = target.origin.split_once("://").map_or("", |(_, host)| host);
-        let mut request = Request::post(format!("{origin}{}{query}", target.path))
+        let mut request = Request::post(format!("{origin}{path}"))
             .header(header::HOST, host)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*")
@@ -184,4 +209,20 @@ impl Clients {
         self.client.put_without_ttl(key, client.clone());
         Ok(client)
     }
+}
+
+/// The path and query that a redirect names. Another origin is refused, since it would get the object and the
+/// credentials that were meant for the webhook.
+fn redirected_path(origin: &str, path: &str, location: &HeaderValue) -> Result<String, String> {
+    let current = Url::parse(&format!("{origin}{path}")).map_err(|error| error.to_string())?;
+    let next = current.join(&String::from_utf8_lossy(location.as_bytes()));
+    let next = next.map_err(|error| format!("failed to parse Location header {location:?}: {error}"))?;
+
+    if next.origin() != current.origin() {
+        return Err(format!(
+            "refusing to follow a redirect to another origin, {}",
+            next.origin().ascii_serialization()
+        ));
+    }
+    Ok(next[Position::BeforePath..Position::AfterQuery].to_owned())
 }
