@@ -209,6 +209,7 @@ services:
       - --audit-webhook-initial-backoff=5s
       - --enable-change-feed
       - --enable-checkpoints
+      - --enable-faults=${TRIREME_FAULTS:-false}
     volumes: ["pki-apiserver:/pki:ro"]
     healthcheck:
       <<: *health
