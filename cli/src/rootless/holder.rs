@@ -120,7 +120,7 @@ fn prepare_files(state_dir: &Path) -> anyhow::Result<()> {
         mount(Some(&source), link, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?;
     }
 
-    // A node creates its own files at these paths, and must not follow the links to the host's.
+    // Nothing inside the namespaces may follow these links to the host's files and sockets.
     for link in REPLACED.map(Path::new).into_iter().filter(|path| path.is_symlink()) {
         fs::remove_file(link).with_context(|| link.display().to_string())?;
     }

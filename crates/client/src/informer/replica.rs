@@ -244,7 +244,7 @@ impl Replica {
                 (Change::Deleted(cached), cause)
             }
 
-            // These only advance the revision.
+            // These change no object. The caller advances the revision.
             WatchEvent::Bookmark(_) | WatchEvent::Progress(_) => return None,
         };
         Some(Update { change, cause, revision, origin: Origin::Write })

@@ -148,7 +148,7 @@ impl State {
 
     /// Applies a batch of messages from the store's feed, and then publishes the result to readers once.
     pub(super) fn apply(&mut self, batch: Vec<Feed>) {
-        // This server announces each of its writes before it sends it, so those in this batch are all in the queue.
+        // A write is announced before it is sent, so any announcement for this batch is in the queue by now.
         self.pending_writes.drain_queue();
 
         for message in batch {

@@ -82,7 +82,7 @@ impl Engine {
 
         match outcome {
             Outcome::Written(revision) => self.on_written(context, write, revision).await.map(CommitOutcome::Done),
-            // The first change is that of the object itself, and the following ones are its linked writes.
+            // The first change is that of the object itself, and its linked writes follow it.
             Outcome::Conflict { index: 0, current } => self.on_conflict(context, write, current).await,
             Outcome::Conflict { index, .. } => {
                 let key = write.transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();

@@ -77,7 +77,7 @@ impl Binder {
                     self.lease.report_fenced_write();
                 }
 
-                // A conflict means that the Pod has a node. After a retry, that may be an earlier attempt's doing.
+                // After a retry, a conflict may mean that an earlier attempt has bound the Pod.
                 if retried && error.is_conflict() {
                     return Box::pin(self.confirm(pod, node, error)).await;
                 }

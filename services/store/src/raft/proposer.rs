@@ -55,7 +55,7 @@ async fn write(raft: &Raft, proposals: Vec<Proposal>, responders: Vec<Responder>
                 let _ = responder.send(Ok(Committed { index, term, outcome }));
             }
         }
-        // The entry as a whole has failed, and so has every command in it.
+        // Every command in the entry gets the same error.
         Err(error) => {
             let error = match error {
                 // This member is no longer the leader. The entry may be in another member's log and still commit, so
