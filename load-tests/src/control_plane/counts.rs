@@ -30,8 +30,6 @@ use crate::{
 /// The binaries, in the order of [`COMPONENTS`].
 const SERVICES: [&str; 3] = ["trireme-store", "trireme-apiserver", "trireme-controllers"];
 const CLIENTS: usize = 8;
-/// The number of requests of each client, for each operation.
-const REQUESTS: usize = 50;
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// An operation has ended when nothing was written for this long.
 const QUIET_TIME: Duration = Duration::from_millis(500);
@@ -43,6 +41,9 @@ pub(crate) struct Options {
     /// Number of Deployments, each of which has 50 replicas.
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..))]
     deployments: u16,
+    /// Number of requests of each of the eight clients, for each operation.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
+    requests: u16,
     /// Also measure the binaries in this directory, such as those of an earlier release.
     #[arg(long, value_name = "DIRECTORY")]
     baseline: Option<PathBuf>,
@@ -144,11 +145,14 @@ impl Operation {
     async fn repeat(self, clients: &[Client], options: &Options) -> anyhow::Result<f64> {
         const PODS: &str = "/api/v1/namespaces/direct/pods";
         let times = match self {
-            Self::Create => send(clients, Method::POST, |name| (PODS.to_owned(), objects::pod(name, 0))).await?,
-            Self::Patch => {
-                send(clients, Method::PATCH, |name| (format!("{PODS}/{name}"), objects::merge_patch(1))).await?
+            Self::Create => {
+                send(clients, options, Method::POST, |name| (PODS.to_owned(), objects::pod(name, 0))).await?
             }
-            Self::Get => send(clients, Method::GET, |name| (format!("{PODS}/{name}"), Bytes::new())).await?,
+            Self::Patch => {
+                send(clients, options, Method::PATCH, |name| (format!("{PODS}/{name}"), objects::merge_patch(1)))
+                    .await?
+            }
+            Self::Get => send(clients, options, Method::GET, |name| (format!("{PODS}/{name}"), Bytes::new())).await?,
             Self::Deploy => {
                 let pods = usize::from(options.deployments) * workload::REPLICAS_PER_DEPLOYMENT;
                 let deployed = workload::deploy(&clients[0], NAMESPACE, pods, Until::Created);
@@ -162,15 +166,20 @@ impl Operation {
 }
 
 /// Sends the requests of all clients, and returns their number. `request` gives the path and the body for a Pod's name.
-async fn send(clients: &[Client], method: Method, request: fn(&str) -> (String, Bytes)) -> anyhow::Result<usize> {
+async fn send(
+    clients: &[Client],
+    options: &Options,
+    method: Method,
+    request: fn(&str) -> (String, Bytes),
+) -> anyhow::Result<usize> {
     let send_all = async |(index, client): (usize, &Client)| {
-        for number in 0..REQUESTS {
+        for number in 0..options.requests {
             let (path, body) = request(&format!("pod-{index}-{number}"));
             client.send(method.clone(), &path, body).await?;
         }
         anyhow::Ok(())
     };
-    Ok(try_join_all(clients.iter().enumerate().map(send_all)).await?.len() * REQUESTS)
+    Ok(try_join_all(clients.iter().enumerate().map(send_all)).await?.len() * usize::from(options.requests))
 }
 
 async fn wait_until_quiet(client: &Client) -> anyhow::Result<()> {
