@@ -556,7 +556,7 @@ services:
         limits:
           memory: 1g
 
-  # Every replica's metrics, and those of Jaeger's Monitor tab, kept for two days: http://localhost:19090
+  # Every replica's metrics, and those of Jaeger's Monitor tab, kept for two days. For its address: docker compose port prometheus 9090
   prometheus:
     image: prom/prometheus:v3.6.0
     environment: *direct
@@ -576,8 +576,8 @@ services:
     # Raise this when that file changes, so that `up` replaces the container.
     labels: {trireme.dev/config-version: "1"}
     ports:
-      # Prometheus' usual port is often taken, as by Cockpit.
-      - "127.0.0.1:${TRIREME_PROMETHEUS_PORT:-19090}:9090"
+      # A fixed port could be taken, and the stack would then not start.
+      - "127.0.0.1:${TRIREME_PROMETHEUS_PORT:-}:9090"
     healthcheck:
       <<: *health
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:9090/-/ready"]

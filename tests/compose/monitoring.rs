@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     time::Duration,
 };
 
@@ -15,7 +16,6 @@ pub(crate) const SERVICES_OF_AN_APPLY: [&str; 6] =
     ["apiserver", "store", "controllers", "scheduler", "kubelet", "proxy"];
 /// The services of Compose that do not run Trireme.
 const THIRD_PARTY: [&str; 5] = ["balancer", "jaeger", "nats", "postgres", "prometheus"];
-const PROMETHEUS_PORT: u16 = 19090;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Waits until Prometheus scrapes exactly the running containers.
@@ -33,8 +33,11 @@ pub(crate) fn check_every_replica_is_scraped(stack: &Stack) -> anyhow::Result<()
         }
     }
 
+    let address = stack.compose(&["port", "prometheus", "9090"])?;
+    let port = address.trim().parse::<SocketAddr>()?.port();
+
     poll::until("Prometheus to scrape every replica", TIMEOUT, || {
-        let response = jaeger::get_from(PROMETHEUS_PORT, "/api/v1/query?query=count+by(job)(trireme_build_info)")?;
+        let response = jaeger::get_from(port, "/api/v1/query?query=count+by(job)(trireme_build_info)")?;
         let mut scraped = BTreeMap::new();
         for row in response["data"]["result"].as_array().context("no result")? {
             let job = row["metric"]["job"].as_str().context("no job")?;

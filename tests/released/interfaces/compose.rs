@@ -18,7 +18,9 @@ fn describe(text: &str) -> anyhow::Result<Vec<String>> {
         let strings = |key: &str| service[key].as_array().into_iter().flatten().filter_map(Value::as_str);
         lines.push(format!("service {name}: profiles [{}]", Vec::from_iter(strings("profiles")).join(" ")));
         lines.extend(strings("ports").map(|port| format!("service {name}: port {port}")));
+        // Docker chooses a free host port where none is given, so such a port cannot be taken.
         ports += service["ports"].as_array().map_or(0, Vec::len);
+        ports -= strings("ports").filter(|port| port.starts_with("127.0.0.1:${") && port.contains(":-}:")).count();
     }
     // Binding one more host port is a break too, because it may be taken.
     lines.push(format!("published ports: {ports}"));

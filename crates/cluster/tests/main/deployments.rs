@@ -72,7 +72,10 @@ fn planned_flags(process: &str) -> BTreeSet<String> {
 fn services_have_the_same_flags_under_compose() {
     assert_eq!(compose_flags("x-store:"), planned_flags("store-1"));
     for service in ["apiserver", "scheduler", "controllers", "dns", "metrics-server", "cloud-controller", "recorder"] {
-        assert_eq!(compose_flags(&format!("  {service}:")), planned_flags(service), "{service}");
+        let mut flags = compose_flags(&format!("  {service}:"));
+        // Unless the variable is set, this flag has its default value.
+        flags.remove("--enable-faults=${TRIREME_FAULTS:-false}");
+        assert_eq!(flags, planned_flags(service), "{service}");
     }
 }
 
