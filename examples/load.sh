@@ -5,6 +5,9 @@
 # Usage: sh examples/load.sh [SECONDS that one worker would need]
 set -eu
 seconds=${1:-300}
+case $seconds in
+    *[!0-9]* | 0*) echo "usage: sh examples/load.sh [SECONDS]; for other options, run trireme backlog --help" >&2; exit 2 ;;
+esac
 pods=$((seconds * 5 / 2))
 
 # The largest backlog has 10,000 Pods.

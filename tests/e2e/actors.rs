@@ -69,6 +69,11 @@ fn wait_for_unread(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Re
 #[test]
 fn readers_of_metrics_see_every_replica_and_by_default_nobody_crashes_one() -> anyhow::Result<()> {
     let cluster = Cluster::up(without_add_ons("--nodes 0 --controllers 2"))?;
+    let unknown = refusal(&cluster, &["store", "--replica", "other"])?;
+    assert!(unknown.contains("those of store are store-1"), "{unknown}");
+    let unknown = refusal(&cluster, &["other"])?;
+    assert!(unknown.contains("the services are"), "{unknown}");
+
     let denied = refusal(&cluster, &["--as", "ann"])?;
     assert!(denied.contains("\"/metrics\"") && denied.contains("system:monitoring"), "{denied}");
     cluster.kubectl("create clusterrolebinding ann --clusterrole system:monitoring --user ann")?.ok()?;

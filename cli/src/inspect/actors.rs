@@ -65,6 +65,21 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The replicas of the service if it exists, and otherwise the services.
+fn choices(all: &Report, service: Option<&str>) -> String {
+    if let Some(service) = service {
+        let replicas = all.replicas.iter().filter(|replica| replica.service == service);
+        let names = Vec::from_iter(replicas.map(|replica| replica.name.as_str()));
+        if !names.is_empty() {
+            return format!("those of {service} are {}", names.join(", "));
+        }
+    }
+
+    let mut services = Vec::from_iter(all.replicas.iter().map(|replica| replica.service.as_str()));
+    services.dedup();
+    format!("the services are {}", services.join(", "))
+}
+
 async fn measure(options: &Options) -> anyhow::Result<Report> {
     let api = Api::open(&options.access).await.map_err(|failure| anyhow!("{failure}"))?;
     let mut query = Query::default();
@@ -74,9 +89,7 @@ async fn measure(options: &Options) -> anyhow::Result<Report> {
     let earlier = send(&api, &query).await?;
     if earlier.replicas.is_empty() {
         let all = send(&api, &Query::default()).await?;
-        let mut services = Vec::from_iter(all.replicas.iter().map(|replica| replica.service.as_str()));
-        services.dedup();
-        bail!("no replica matches; the services are {}", one_line(&services.join(", ")));
+        bail!("no replica matches; {}", one_line(&choices(&all, options.service.as_deref())));
     }
     if let Some(actor) = &options.crash {
         crash(&api, &query, &earlier, actor).await?;

@@ -55,6 +55,16 @@ fn the_load_continues_after_failed_requests() -> anyhow::Result<()> {
 }
 
 #[test]
+fn the_load_explains_an_argument_that_is_not_a_number() -> anyhow::Result<()> {
+    let mut load = Command::new("sh");
+    load.arg(format!("{CHECKOUT}/examples/load.sh")).arg("--pods=100");
+
+    let output = kubectl::run(load, "")?;
+    assert!(output.code == 2 && output.stderr.starts_with("usage: "), "{}", output.stderr);
+    Ok(())
+}
+
+#[test]
 fn the_load_stops_and_cleans_up_if_a_request_is_refused() -> anyhow::Result<()> {
     let output = run_load("Fail", 403)?;
 
