@@ -15,7 +15,7 @@ scrape_configs:
         regex: (.+?)(-[0-9])?
         target_label: job
 
-  # These four share a node's container.
+  # These five share a node's container.
   - job_name: kubelet
     dns_sd_configs: [{names: [node], type: A, port: 10280, refresh_interval: 10s}]
   - job_name: proxy
@@ -24,6 +24,8 @@ scrape_configs:
     dns_sd_configs: [{names: [node], type: A, port: 10282, refresh_interval: 10s}]
   - job_name: local-path
     dns_sd_configs: [{names: [node], type: A, port: 10283, refresh_interval: 10s}]
+  - job_name: agent
+    dns_sd_configs: [{names: [node], type: A, port: 10284, refresh_interval: 10s}]
 
   # The rates and durations that Jaeger derives from the spans, and reads back for its Monitor tab.
   - job_name: spans

@@ -52,7 +52,11 @@ fn one_apply_is_one_trace_in_jaeger_and_added_workers_share_the_work() -> anyhow
     assert!(SERVICES_OF_AN_APPLY.iter().all(|service| connected.contains(*service)), "{connected:?}");
     check_every_replica_is_scraped(&stack)?;
 
-    let status = status(&stack)?;
+    let status = poll::until("a healthy cluster", Duration::from_secs(120), || {
+        let status = status(&stack)?;
+        ensure!(status["problems"] == json!([]), "{status}");
+        Ok(status)
+    })?;
     let services = status["services"].as_array().context("services")?;
     assert!(services.contains(&json!({"name": "controllers", "status": "Ready", "replicas": WORKERS})), "{status}");
     assert!(services.iter().any(|service| service["name"] == "scheduler"), "{status}");
@@ -92,8 +96,9 @@ fn add_workers_under_load(shell: &Shell, stack: &Stack, block: Block) -> anyhow:
     })
 }
 
+/// The report, whatever the cluster's health.
 fn status(stack: &Stack) -> anyhow::Result<Value> {
-    let status = stack.compose(&["run", "--rm", "-T", "cli", "trireme", "status", "-o", "json"])?;
+    let status = stack.compose(&["run", "--rm", "-T", "cli", "sh", "-c", "trireme status -o json || true"])?;
     Ok(serde_json::from_str(&status)?)
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn check_every_replica_is_scraped(stack: &Stack) -> anyhow::Result<()
     let mut expected = BTreeMap::<String, usize>::new();
     for container in stack.containers(&[])? {
         let jobs = match container.service.as_str() {
-            "node" => vec!["kubelet", "proxy", "network", "local-path"],
+            "node" => vec!["kubelet", "proxy", "network", "local-path", "agent"],
             "store-1" | "store-2" | "store-3" => vec!["store"],
             service if THIRD_PARTY.contains(&service) => continue,
             service => vec![service],
@@ -44,6 +44,10 @@ pub(crate) fn check_every_replica_is_scraped(stack: &Stack) -> anyhow::Result<()
             scraped.insert(job.to_owned(), row["value"][1].as_str().context("no value")?.parse::<usize>()?);
         }
         ensure!(scraped == expected, "{scraped:?} instead of {expected:?}");
+
+        // Another service of the node must not have taken the kubelet's port.
+        let response = jaeger::get_from(port, "/api/v1/query?query=kubelet_running_pods")?;
+        ensure!(response["data"]["result"][0]["metric"]["job"] == "kubelet", "{response}");
         Ok(())
     })
 }

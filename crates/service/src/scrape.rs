@@ -13,7 +13,7 @@ use crate::{Context, endpoints};
 
 const VARIABLE: &str = "TRIREME_METRICS_PORT";
 /// These services share a node's container with the kubelet, so they use the ports that follow its own.
-const BESIDE_THE_KUBELET: [&str; 3] = ["proxy", "network", "local-path"];
+const BESIDE_THE_KUBELET: [&str; 4] = ["proxy", "network", "local-path", "agent"];
 
 /// Serves the metrics in the background, if the variable is set. A service can work without them, so a failure is
 /// only logged.
@@ -65,8 +65,8 @@ mod tests {
 
     #[test]
     fn the_services_of_a_node_have_different_ports() {
-        let ports = ["kubelet", "proxy", "network", "local-path"].map(|service| port_of(service, "10280"));
-        assert_eq!(ports, [10280, 10281, 10282, 10283].map(Some));
+        let ports = ["kubelet", "proxy", "network", "local-path", "agent"].map(|service| port_of(service, "10280"));
+        assert_eq!(ports, [10280, 10281, 10282, 10283, 10284].map(Some));
         assert_eq!(port_of("proxy", "65535"), None);
         assert_eq!(port_of("store", "metrics"), None);
     }
