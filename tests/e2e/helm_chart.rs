@@ -1,6 +1,7 @@
 //! The chart in helm/trireme. Real Helm installs it on a *host* cluster, and its Pods are the control plane of a
 //! *hosted* one.
 
+mod autoscaler;
 mod monitoring;
 mod pki;
 mod release;

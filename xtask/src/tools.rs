@@ -44,6 +44,9 @@ const CONTAINERD_VERSION: &str = "v2.4.2";
 pub(crate) const CRICTL: GoBinary = GoBinary::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
 /// Stores and serves traces. The module includes the API but not the UI.
 pub(crate) const JAEGER: GoBinary = GoBinary::new("jaeger", "v1.75.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
+/// Serves the custom metrics API, from which the chart's autoscaler reads the workers' backlog.
+pub(crate) const PROMETHEUS_ADAPTER: GoBinary =
+    GoBinary::new("prometheus-adapter", "v0.12.0", "sigs.k8s.io/prometheus-adapter/cmd/adapter");
 /// The baseline for benchmarks of Trireme's store.
 pub(crate) const ETCD: GoBinary = GoBinary::new("etcd", "v3.7.3", "go.etcd.io/etcd/server/v3");
 /// The baseline for benchmarks of Trireme's API server.

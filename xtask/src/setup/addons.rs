@@ -27,6 +27,7 @@ pub(crate) fn slow() -> anyhow::Result<()> {
     if !paths::cache().join("tools/prometheus/bin/prometheus").exists() {
         tools::conda_install("prometheus", "prometheus=2.34")?;
     }
+    tools::PROMETHEUS_ADAPTER.ensure()?;
     // Another vendor's control plane, for the console.
     for (name, package) in [("etcd", "etcd"), ("kube-apiserver", "kubernetes-server")] {
         if !paths::cache().join(format!("tools/{name}/bin/{name}")).exists() {

@@ -16,6 +16,7 @@ pub(super) const TESTS: &[&str] = &[
     "console::the_console_works_on_kubernetes",
     "dual_stack::an_ipv6_cluster_serves_only_that_family",
     "helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback",
+    "helm_chart::autoscaler::a_backlog_adds_workers",
     "helm_chart::machines_join_a_hosted_cluster",
     "high_availability::each_of_three_machines_can_be_lost_and_a_dead_one_removed",
     "high_availability::five_machines_survive_a_zone_and_recover_from_losing_two",
