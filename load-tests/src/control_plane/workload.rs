@@ -26,6 +26,8 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 const CONCURRENCY: usize = 8;
 /// Small enough that parsing a page does not delay the heartbeats.
 const PAGE_SIZE: usize = 500;
+/// The controllers can take minutes to start under callgrind.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often a terminating namespace is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -41,12 +43,12 @@ pub(super) async fn create_namespace(client: &Client, name: &str) -> anyhow::Res
     client.send(Method::POST, NAMESPACES, json!({"metadata": {"name": name}}).to_string().into()).await?;
     let account = format!("{NAMESPACES}/{name}/serviceaccounts/default");
     let exists = || async { client.get(&account).await.ok().map(drop) };
-    poll::until_some("the controllers create a ServiceAccount", poll::TIMEOUT, exists).await
+    poll::until_some("the controllers create a ServiceAccount", START_TIMEOUT, exists).await
 }
 
 /// Runs one Deployment in the default namespace, so that no measurement includes a component's startup.
 pub(super) async fn warm_up(client: &Client, until: Until) -> anyhow::Result<()> {
-    tokio::time::timeout(poll::TIMEOUT, deploy(client, "default", REPLICAS_PER_DEPLOYMENT, until))
+    tokio::time::timeout(START_TIMEOUT, deploy(client, "default", REPLICAS_PER_DEPLOYMENT, until))
         .await
         .context("the first Deployment did not get its Pods")?
 }

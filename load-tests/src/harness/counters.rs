@@ -16,9 +16,13 @@ const KERNEL_EVENTS: [&str; 2] = ["raw_syscalls:sys_enter", "context-switches"];
 
 /// Writes a script that runs `binary` under callgrind. The profiles are written beside the script.
 pub(crate) fn wrap_in_callgrind(binary: &Path, script: &Path) -> anyhow::Result<()> {
-    std::os::unix::fs::symlink(binary.canonicalize()?, script.with_extension("bin"))?;
+    // The link keeps the service's name, by which the `trireme` binary chooses what to run.
+    let directory = script.with_extension("bin");
+    fs::create_dir(&directory)?;
+    std::os::unix::fs::symlink(binary.canonicalize()?, directory.join(binary.file_name().context("no file name")?))?;
+
     let flags = r#"--tool=callgrind --fair-sched=yes --compress-strings=no --callgrind-out-file="$0.out""#;
-    fs::write(script, format!("#!/bin/sh\nexec valgrind {flags} \"$0.bin\" \"$@\"\n"))?;
+    fs::write(script, format!("#!/bin/sh\nexec valgrind {flags} \"$0.bin/${{0##*/}}\" \"$@\"\n"))?;
     Ok(fs::set_permissions(script, fs::Permissions::from_mode(0o755))?)
 }
 
