@@ -56,7 +56,8 @@ impl Operator {
 fn only_a_client_that_opts_in_sees_the_annotation_and_no_write_stores_it() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,apiserver"))?;
     let operator = Operator::new(&cluster)?;
-    let (web, watch) = (format!("/web?{OPT_IN}"), "?watch=true&timeoutSeconds=1");
+    let web = format!("/web?{OPT_IN}");
+    let watch = "?watch=true&timeoutSeconds=1";
     let has_annotation = |response: Value| response.to_string().contains(ANNOTATION);
 
     let mut seen = operator.get(&web)?;
@@ -113,7 +114,8 @@ fn a_service_account_continues_only_the_trace_that_its_write_would_join_anyway()
         let traceparent = object["metadata"]["annotations"][ANNOTATION].as_str().context("no annotation")?;
         anyhow::Ok(traceparent[3..35].to_owned())
     };
-    let (own, other) = (trace_of("web")?, trace_of("other")?);
+    let own = trace_of("web")?;
+    let other = trace_of("other")?;
 
     let mut patch = |trace: &str, subresource: &str, body: Value| {
         operator.traceparent = format!("00-{trace}-{OPERATOR_SPAN}-01");

@@ -47,7 +47,8 @@ fn an_election_is_one_span() -> anyhow::Result<()> {
     })?;
     cluster.stop()?;
 
-    let (term, new) = (&election.attributes["raft.term"], &election.attributes["raft.leader.new"]);
+    let term = &election.attributes["raft.term"];
+    let new = &election.attributes["raft.leader.new"];
     assert_eq!((election.service.as_str(), election.name.as_str()), ("store", "raft.election"));
     assert!(cluster.log(new).contains(&format!("term={term}")), "{election:?}");
     // A vote is synced to disk, so an election takes longer than an empty span's microsecond.

@@ -57,7 +57,8 @@ fn an_operator_has_its_own_spans_in_the_trace_of_an_apply() -> anyhow::Result<()
 
     for streams_lists in [true, false] {
         // The cache gets these objects from its list, and the later ones from its watch.
-        let (listed, watched) = (format!("listed-{streams_lists}"), format!("watched-{streams_lists}"));
+        let listed = format!("listed-{streams_lists}");
+        let watched = format!("watched-{streams_lists}");
         apply_greeting(&cluster, &listed)?;
 
         let log = std::fs::File::create(cluster.state().join("logs/operator.log"))?;
