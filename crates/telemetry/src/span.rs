@@ -156,12 +156,15 @@ impl Builder {
         }
         // An unsampled remote parent makes this span unsampled too.
         let is_sampled = !matches!(self.parent, Parent::Remote(parent) if !parent.sampled());
-        for attribute in self.attributes.into_iter().chain(crate::actor::attribute()).filter(|_| is_sampled) {
-            span.set_attribute(attribute.key, attribute.value);
+        if is_sampled {
+            for attribute in self.attributes.into_iter().chain(crate::actor::attribute()) {
+                span.set_attribute(attribute.key, attribute.value);
+            }
+            for link in self.links {
+                span.add_link(link.to_context());
+            }
         }
-        for link in self.links.into_iter().filter(|_| is_sampled) {
-            span.add_link(link.to_context());
-        }
+
         // Neither call can fail: the span was just created and is not built yet, or there is no OpenTelemetry layer.
         match self.parent {
             Parent::Current => {}
