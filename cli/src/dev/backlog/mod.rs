@@ -60,6 +60,11 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             let selector = workload.selector();
             format!("to clean up, run: kubectl delete namespaces,validatingwebhookconfigurations -l {selector}")
         });
+
+        // If both have failed, the user still needs to know what is left in the cluster.
+        if let (Err(_), Err(error)) = (&result, &deleted) {
+            eprintln!("warning: {}", terminal::sanitize(&format!("{error:#}")));
+        }
         result.and(deleted)
     })
 }
