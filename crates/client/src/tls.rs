@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
-use trireme_service::tls::{Reloading, accept_any_server, provider};
+use trireme_service::tls::{Identity, Reloading, accept_any_server, bundle_verifier, client_config_with};
 
 use crate::config::{Config, read};
 use crate::error::Error;
@@ -26,28 +26,17 @@ fn parse_certificates(subject: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'s
 
 /// Builds the TLS configuration.
 pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| config_error("TLS", e))?;
-    let builder = if config.insecure_skip_tls_verify {
-        builder.dangerous().with_custom_certificate_verifier(accept_any_server())
-    } else {
-        let mut roots = RootCertStore::empty();
-        if let Some(pem) = &config.certificate_authority {
-            for certificate in parse_certificates("certificate authority", pem)? {
-                roots.add(certificate).map_err(|e| config_error("certificate authority", e))?;
-            }
-        }
-        builder.with_root_certificates(roots)
+    let verifier = match &config.certificate_authority {
+        _ if config.insecure_skip_tls_verify => accept_any_server(),
+        Some(pem) => bundle_verifier(parse_certificates("certificate authority", pem)?),
+        None => bundle_verifier(Vec::new()),
     };
-    match &config.identity {
-        None => Ok(builder.with_no_client_auth()),
-        Some((chain, key)) => {
-            let chain = parse_certificates("client certificate", chain)?;
-            let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| config_error("client key", e))?;
-            builder.with_client_auth_cert(chain, key).map_err(|e| config_error("client certificate", e))
-        }
-    }
+
+    let identity = config.identity.as_ref().map(|(chain, key)| Identity::from_pem(chain, key));
+    let identity = identity.transpose().map_err(|e| config_error("client certificate", e))?;
+
+    let tls = client_config_with(verifier, identity.as_ref(), &[]).map_err(|e| config_error("TLS", e))?;
+    Ok(Arc::unwrap_or_clone(tls))
 }
 
 /// A connection pool that `connect` replaces whenever the files of the client certificate change.

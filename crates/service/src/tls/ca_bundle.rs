@@ -3,16 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 
 use super::reload::{Reloading, inline_data_placeholder, read};
 use super::verify::{ClientTrustPolicy, ServerTrustPolicy, client_verifier, server_verifier};
-use super::{Peer, bundle_verifier, provider};
+use super::{Peer, TrustedCas};
 use crate::Error;
 
 /// A CA bundle that is reloaded when its file changes. Clones share it.
@@ -23,8 +21,7 @@ pub struct CaBundle {
 
 /// The values derived from a bundle.
 struct Bundle {
-    client_verifier: Arc<dyn ClientCertVerifier>,
-    server_verifier: Arc<dyn ServerCertVerifier>,
+    trusted: TrustedCas,
     pem: Vec<u8>,
 }
 
@@ -64,8 +61,8 @@ impl CaBundle {
             chain.split_first().ok_or_else(|| Error::Certificate("the client presented no certificate".to_owned()))?;
         self.bundle
             .get()
-            .client_verifier
-            .verify_client_cert(cert, intermediates, UnixTime::now())
+            .trusted
+            .verify_client(cert, intermediates, UnixTime::now())
             .map_err(|error| Error::Certificate(error.to_string()))?;
         Peer::from_certificate(cert)
     }
@@ -82,20 +79,19 @@ impl CaBundle {
 impl Bundle {
     fn new(path: &Path, pem: Vec<u8>) -> Result<Self, Error> {
         let invalid = |reason: String| Error::Content { path: path.to_owned(), reason };
-        let mut roots = RootCertStore::empty();
         let mut certificates = Vec::new();
         for cert in CertificateDer::pem_slice_iter(&pem) {
             let cert = cert.map_err(|error| invalid(format!("no PEM certificate: {error}")))?;
-            roots.add(cert.clone()).map_err(|error| invalid(error.to_string()))?;
+            webpki::anchor_from_trusted_cert(&cert)
+                .map_err(|error| invalid(format!("invalid certificate: {error}")))?;
             certificates.push(cert);
         }
-        if roots.is_empty() {
+
+        let trusted = TrustedCas::new(certificates);
+        if trusted.is_empty() {
             return Err(invalid("holds no PEM certificate".to_owned()));
         }
-        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
-            .build()
-            .map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { client_verifier, server_verifier: bundle_verifier(certificates), pem })
+        Ok(Self { trusted, pem })
     }
 }
 
@@ -122,7 +118,7 @@ impl ClientTrustPolicy for CaClientPolicy {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        self.bundle.get().client_verifier.verify_client_cert(cert, intermediates, now).map(|_| ())
+        self.bundle.get().trusted.verify_client(cert, intermediates, now).map(drop)
     }
 }
 
@@ -135,7 +131,7 @@ impl ServerTrustPolicy for Arc<Reloading<Bundle>> {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        self.get().server_verifier.verify_server_cert(cert, intermediates, name, &[], now).map(|_| ())
+        self.get().trusted.judge(cert, intermediates, name, now)
     }
 }
 

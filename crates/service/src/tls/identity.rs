@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
+use super::leaf::Leaf;
 use super::reload::{Reloading, inline_data_placeholder, read};
 use super::{Peer, provider};
 use crate::Error;
@@ -69,7 +70,9 @@ impl Identity {
         Arc::new(Resolver(Arc::clone(&self.key)))
     }
 
-    pub(super) fn client_resolver(&self) -> Arc<dyn ResolvesClientCert> {
+    /// Presents this identity to servers, in a configuration that [`super::client_config`] cannot build.
+    #[must_use]
+    pub fn client_resolver(&self) -> Arc<dyn ResolvesClientCert> {
         Arc::new(Resolver(Arc::clone(&self.key)))
     }
 }
@@ -84,7 +87,12 @@ fn certified_key(cert_path: &Path, cert: &[u8], key_path: &Path, key: &[u8]) -> 
     }
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|error| invalid(key_path, format!("no PEM private key: {error}")))?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| invalid(key_path, error.to_string()))
+
+    // rustls checks that the key belongs to the certificate, but cannot read every certificate that Go can.
+    let leaf = Leaf::parse(&chain[0]).map_err(|error| invalid(cert_path, format!("invalid certificate: {error}")))?;
+    let checked = CertifiedKey::from_der(vec![leaf.copy], key, &provider())
+        .map_err(|error| invalid(key_path, error.to_string()))?;
+    Ok(CertifiedKey::new(chain, checked.key))
 }
 
 struct Resolver(Arc<Reloading<CertifiedKey>>);

@@ -4,15 +4,17 @@ mod ca_bundle;
 mod connection;
 mod https;
 mod identity;
+mod leaf;
 mod peer;
-mod pinned;
+mod provider;
+mod refusal;
 mod reload;
+mod trusted_cas;
 mod verify;
 
 use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ServerConfig};
 
 pub use crate::compat::tls::*;
@@ -21,9 +23,10 @@ pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
 pub use peer::Peer;
-pub use pinned::bundle_verifier;
+pub use provider::provider;
 pub use reload::Reloading;
 pub use rustls::pki_types::CertificateDer;
+pub use trusted_cas::{TrustedCas, bundle_verifier};
 pub use verify::{ServerTrustPolicy, server_verifier};
 
 use crate::Error;
@@ -102,12 +105,6 @@ pub fn client_config_with(
     };
     config.alpn_protocols = protocols(alpn);
     Ok(Arc::new(config))
-}
-
-/// The process's installed crypto provider, or else ring's.
-#[must_use]
-pub fn provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
 }
 
 fn protocols(alpn: &[&str]) -> Vec<Vec<u8>> {

@@ -9,7 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::provider;
+use super::leaf::Leaf;
+use super::{provider, refusal};
 
 /// Decides which servers are trusted.
 pub trait ServerTrustPolicy: Send + Sync + 'static {
@@ -66,7 +67,9 @@ impl<P> Verifier<P> {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signature, &self.provider.signature_verification_algorithms)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls12_signature(message, &Leaf::parse(cert)?.copy, signature, algorithms)
+            .map_err(|error| explain(error, cert))
     }
 
     fn tls13(
@@ -75,12 +78,23 @@ impl<P> Verifier<P> {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signature, &self.provider.signature_verification_algorithms)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, &Leaf::parse(cert)?.copy, signature, algorithms)
+            .map_err(|error| explain(error, cert))
     }
 
     fn schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
     }
+}
+
+/// Names the cause of a failed handshake signature, if it is the certificate's key.
+fn explain(error: Error, cert: &CertificateDer<'_>) -> Error {
+    let Some(refusal) = refusal::short_key(cert) else { return error };
+
+    // A TLS alert has no text, so the log is the only place where a client's user can find the reason.
+    tracing::warn!(reason = %refusal, "refused a TLS peer");
+    refusal.into()
 }
 
 impl<P: ServerTrustPolicy> ServerCertVerifier for Verifier<P> {

@@ -5,6 +5,7 @@ mod actors;
 mod certificates;
 mod delegated;
 mod endpoints;
+mod foreign_certificates;
 mod process;
 mod serving;
 mod task;

@@ -10,14 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::RootCertStore;
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use sha2::{Digest as _, Sha256};
 use trireme_service::Error;
-use trireme_service::tls::{Peer, Reloading};
+use trireme_service::tls::{Peer, Reloading, TrustedCas};
 
 use crate::types::UserInfo;
 use crate::types::user::extra;
@@ -34,9 +31,7 @@ pub(crate) struct CertificateAuthority {
 
 /// The verification state for one set of CAs.
 struct ChainVerifier {
-    /// The CAs, each with its expiry in seconds since the epoch.
-    roots: Vec<(CertificateDer<'static>, i64)>,
-    verifier: Arc<dyn ClientCertVerifier>,
+    trusted: TrustedCas,
     /// Verified chains by digest. The cache belongs to these CAs, so entries are invalidated only by expiry.
     verified: LookupCache<VerifiedChain>,
 }
@@ -84,64 +79,33 @@ impl CertificateAuthority {
             record_expiration(verified.not_after - now);
             return Ok(verified.user);
         }
-        chain_verifier.verify_at(chain, now)?;
-        let leaf = chain.first().ok_or("no certificate")?;
+
+        let [leaf, intermediates @ ..] = chain else { return Err("no certificate".into()) };
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(now.max(0).unsigned_abs()));
+        let expiry = chain_verifier.trusted.verify_client(leaf, intermediates, time).map_err(|e| e.to_string())?;
+
         let user = user_of(leaf)?;
         let not_after = Peer::from_certificate(leaf).map_err(|e| e.to_string())?.not_after;
         record_expiration(not_after - now);
-        // A chain whose expiry cannot be read is verified every time.
-        if let Some(expiry) = earliest_expiry(chain) {
-            let valid = now..=expiry.min(chain_verifier.next_expiry(now));
-            chain_verifier.verified.put_without_ttl(digest, VerifiedChain { user: user.clone(), valid, not_after });
-        }
+
+        let valid = now..=expiry.as_secs().cast_signed();
+        chain_verifier.verified.put_without_ttl(digest, VerifiedChain { user: user.clone(), valid, not_after });
         Ok(user)
     }
 }
 
 impl ChainVerifier {
     fn new(roots: &[CertificateDer<'static>]) -> Result<Self, String> {
-        let expiry_of =
-            |root: &CertificateDer<'_>| Peer::from_certificate(root).map_or(i64::MAX, |peer| peer.not_after);
-        let roots: Vec<_> = roots.iter().map(|root| (root.clone(), expiry_of(root))).collect();
-        let verifier = verifier(roots.iter().map(|(root, _)| root))?;
-        Ok(Self { roots, verifier, verified: LookupCache::new(MAX_CACHED) })
-    }
-
-    /// The next expiry of a CA.
-    fn next_expiry(&self, now: i64) -> i64 {
-        self.roots.iter().map(|(_, expiry)| *expiry).filter(|expiry| now <= *expiry).min().unwrap_or(i64::MAX)
-    }
-
-    /// Checks that the chain leads to a CA, is valid at that time and is meant for clients.
-    fn verify_at(&self, chain: &[CertificateDer<'_>], now: i64) -> Result<(), String> {
-        let [leaf, intermediates @ ..] = chain else { return Err("no certificate".into()) };
-        // The verifier does not check whether a CA has expired.
-        let verifier = if self.roots.iter().all(|(_, expiry)| now <= *expiry) {
-            self.verifier.clone()
-        } else {
-            verifier(self.roots.iter().filter(|(_, expiry)| now <= *expiry).map(|(root, _)| root))?
-        };
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now).unwrap_or_default()));
-        verifier.verify_client_cert(leaf, intermediates, now).map(|_| ()).map_err(|e| e.to_string())
+        let trusted = TrustedCas::new(roots.iter().cloned());
+        if trusted.is_empty() {
+            return Err("holds no valid client CA certificate".to_owned());
+        }
+        Ok(Self { trusted, verified: LookupCache::new(MAX_CACHED) })
     }
 }
 
 fn record_expiration(remaining_seconds: i64) {
     metrics::histogram!("apiserver_client_certificate_expiration_seconds").record(remaining_seconds as f64);
-}
-
-/// A verifier that trusts these roots.
-fn verifier<'a>(
-    roots: impl Iterator<Item = &'a CertificateDer<'static>>,
-) -> Result<Arc<dyn ClientCertVerifier>, String> {
-    let mut store = RootCertStore::empty();
-    for root in roots {
-        store.add(root.clone()).map_err(|e| format!("client CA certificate: {e}"))?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    WebPkiClientVerifier::builder_with_provider(Arc::new(store), provider)
-        .build()
-        .map_err(|e| format!("client CA certificates: {e}"))
 }
 
 /// A digest of all certificates and their boundaries.
@@ -152,12 +116,6 @@ fn digest(chain: &[CertificateDer<'_>]) -> [u8; 32] {
         digest.update(certificate);
     }
     digest.finalize().into()
-}
-
-/// The earliest expiry in a chain.
-fn earliest_expiry(chain: &[CertificateDer<'_>]) -> Option<i64> {
-    let expiries = chain.iter().map(|certificate| Some(Peer::from_certificate(certificate).ok()?.not_after));
-    expiries.collect::<Option<Vec<i64>>>()?.into_iter().min()
 }
 
 /// The identity in a certificate's subject. This does not verify the certificate.

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use trireme_service::tls::bundle_verifier;
+use trireme_service::tls::{TrustedCas, server_verifier};
 
 /// Returns a verifier that trusts these CAs (PEM), or the system's if none are given.
 pub(crate) fn verifier(ca_pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
@@ -15,12 +14,12 @@ pub(crate) fn verifier(ca_pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, Str
     } else {
         CertificateDer::pem_slice_iter(ca_pem).filter_map(Result::ok).collect()
     };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(bundle.iter().cloned());
-    if !ca_pem.is_empty() && roots.is_empty() {
+
+    let trusted = TrustedCas::new(bundle);
+    if !ca_pem.is_empty() && trusted.is_empty() {
         return Err("unable to load root certificates: unable to parse bytes as PEM block".to_owned());
     }
-    Ok(bundle_verifier(bundle))
+    Ok(server_verifier(trusted))
 }
 
 #[cfg(test)]
