@@ -10,27 +10,47 @@ use super::Event;
 pub(super) const MAX_EVENTS: usize = 32_768;
 /// The maximum total size of their objects.
 const MAX_BYTES: usize = 64 << 20;
-/// The number and total size of events that are retained regardless of age, as in upstream's watch cache.
+/// The smallest capacity, as in upstream's watch cache.
 const MIN_EVENTS: usize = 100;
-const MAX_EXPIRED_BYTES: usize = 4 << 20;
-/// Other events are retained for this many sweep intervals, which is longer than upstream's 75 s and than the interval
-/// between bookmarks.
+/// The total size of the events that an idle resource retains. Upstream has no such limit.
+const MAX_EXPIRED_BYTES: usize = 16 << 20;
+/// An event expires after this many sweep intervals, which is longer than upstream's 75 s and than the interval between
+/// bookmarks.
 const RETAINED_SWEEPS: usize = 3;
 
 /// The events after a revision, oldest first.
-#[derive(Default)]
+///
+/// As in upstream, an expired event stays until a new one takes its place. A client without bookmarks can therefore
+/// resume its watch after a pause of any length.
 pub(super) struct History {
     events: VecDeque<Arc<Event>>,
     bytes: usize,
     floor: i64,
+    /// The number of events at which a new one replaces the oldest. It follows the rate of events.
+    capacity: usize,
+    /// The events up to this revision have expired.
+    expired: i64,
     /// The newest event's revision at each of the latest sweeps, oldest first.
     sweep_marks: [i64; RETAINED_SWEEPS],
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self::starting_at(0)
+    }
 }
 
 impl History {
     /// An empty history, from which a watch may start after `revision`.
     pub(super) fn starting_at(revision: i64) -> Self {
-        Self { floor: revision, ..Self::default() }
+        Self {
+            events: VecDeque::new(),
+            bytes: 0,
+            floor: revision,
+            capacity: MIN_EVENTS,
+            expired: 0,
+            sweep_marks: [0; RETAINED_SWEEPS],
+        }
     }
 
     /// The oldest revision after which a watch may start.
@@ -43,19 +63,34 @@ impl History {
     }
 
     pub(super) fn push(&mut self, event: Arc<Event>) {
+        if self.events.len() >= self.capacity {
+            self.resize();
+        }
+
         self.bytes += size(&event);
         self.events.push_back(event);
-        while self.events.len() > MAX_EVENTS || self.bytes > MAX_BYTES {
+        while self.events.len() > self.capacity || self.bytes > MAX_BYTES {
             self.drop_oldest();
         }
     }
 
-    /// Drops old events, so that deleted objects do not stay in memory once a resource is idle.
+    /// Grows a full history rather than drop a recent event, and shrinks one in which three quarters have expired.
+    fn resize(&mut self) {
+        let expired_events = self.events.partition_point(|event| event.revision <= self.expired);
+        if expired_events == 0 {
+            self.capacity = MAX_EVENTS.min(2 * self.capacity);
+        } else if 4 * expired_events > 3 * self.events.len() {
+            self.capacity = MIN_EVENTS.max(self.capacity / 2);
+        }
+    }
+
+    /// Ages the events, and limits the memory that the deleted objects of an idle resource hold.
     pub(super) fn sweep(&mut self) {
         let newest = self.events.back().map_or(0, |event| event.revision);
-        let expired = std::mem::replace(&mut self.sweep_marks[0], newest);
+        self.expired = std::mem::replace(&mut self.sweep_marks[0], newest);
         self.sweep_marks.rotate_left(1);
-        while (self.events.len() > MIN_EVENTS || self.bytes > MAX_EXPIRED_BYTES) && self.events[0].revision <= expired {
+
+        while self.bytes > MAX_EXPIRED_BYTES && self.events[0].revision <= self.expired {
             self.drop_oldest();
         }
         self.events.shrink_to(2 * self.events.len());
@@ -76,8 +111,10 @@ fn size(event: &Event) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::cache::testing::stored;
+    use crate::cache::testing::{codec, stored};
 
     fn push(history: &mut History, revisions: impl Iterator<Item = i64>) {
         for revision in revisions {
@@ -86,17 +123,44 @@ mod tests {
         }
     }
 
+    fn expire_all(history: &mut History) {
+        (0..=RETAINED_SWEEPS).for_each(|_| history.sweep());
+    }
+
+    /// The capacities are those of upstream's `resizeCacheLocked`.
     #[test]
-    fn sweep_expires_old_events_but_keeps_the_minimum() {
+    fn only_new_events_push_out_expired_ones() {
         let mut history = History::default();
         push(&mut history, 1..=500);
+        expire_all(&mut history);
+        assert!(history.after(0).map(|event| event.revision).eq(1..=500));
+
+        // The burst has raised the capacity to 800.
+        push(&mut history, 501..=800);
+        assert_eq!(history.oldest_revision(), 0);
+        push(&mut history, 801..=801);
+        assert_eq!(history.oldest_revision(), 1);
+
+        // Each slow event halves it, down to 100.
+        for (revision, retained) in [(802, 400), (803, 200), (804, 100), (805, 100)] {
+            expire_all(&mut history);
+            push(&mut history, revision..=revision);
+            assert_eq!(history.oldest_revision(), revision - retained);
+        }
+    }
+
+    #[test]
+    fn an_idle_resource_retains_a_limited_size() {
+        let large = json!({"metadata": {"name": "x", "namespace": "a"}, "data": {"key": "v".repeat(1 << 20)}});
+        let object = Arc::new(codec().build("/registry/configmaps/a/x", &large, 1, None));
+        let mut history = History::default();
+        for revision in 1..=40 {
+            history.push(Arc::new(Event::new(revision, object.clone(), None, false)));
+        }
+
         history.sweep();
-        push(&mut history, 501..=1000);
-        let floors = [(); 5].map(|()| {
-            history.sweep();
-            history.oldest_revision()
-        });
-        assert_eq!(floors, [0, 0, 500, 900, 900]);
-        assert!(history.after(900).map(|event| event.revision).eq(901..=1000));
+        assert_eq!(history.oldest_revision(), 0);
+        expire_all(&mut history);
+        assert_eq!(history.after(0).count(), 15);
     }
 }
