@@ -15,6 +15,7 @@ mod discard;
 mod fairness;
 mod flags;
 mod fuzz_smoke;
+mod generated_names;
 mod grpc;
 mod guards;
 mod harness;

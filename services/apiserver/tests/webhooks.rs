@@ -30,7 +30,7 @@ async fn configure(
     created
 }
 
-async fn add_mutating(cluster: &Cluster, name: &str, client_config: Value, overrides: &Value) {
+pub(crate) async fn add_mutating(cluster: &Cluster, name: &str, client_config: Value, overrides: &Value) {
     configure(cluster, "mutatingwebhookconfigurations", name, client_config, overrides).await;
 }
 

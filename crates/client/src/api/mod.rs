@@ -134,7 +134,8 @@ impl<K: Object> Api<K> {
 
     /// Creates an object with a unique name that this worker chose, and retries until it gets a response, so that a
     /// lost response creates no duplicate. After a server error, which may persist, it checks whether the object was
-    /// created.
+    /// created. Mutating admission does not see a name that was generated from the object's `generateName`, and may
+    /// choose another.
     ///
     /// # Errors
     /// The request was rejected, or the server failed and created nothing.

@@ -19,6 +19,16 @@ use crate::transport::{ListResponse, Request, WatchStream};
 
 type Call<'a, T = Bytes> = BoxFuture<'a, Result<T, Error>>;
 
+/// The options of a create whose name this client has chosen. If the name was generated from the object's
+/// `generateName`, Trireme's API server hides it from mutating admission. Other servers ignore the option.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct CreateOptions {
+    generated_name: bool,
+}
+
+const GENERATED_NAME: CreateOptions = CreateOptions { generated_name: true };
+
 #[derive(Debug)]
 pub(super) struct RawApi {
     pub(super) client: Client,
@@ -63,7 +73,7 @@ impl RawApi {
         self.write(self.request("update", name, subresource), params, object)
     }
 
-    fn write(&self, request: Request, params: &PostParams, object: Bytes) -> Call<'_> {
+    fn write(&self, request: Request, params: &impl Serialize, object: Bytes) -> Call<'_> {
         let complete = || Ok(Request { options: options(params)?, body: self.with_kind(object)?, ..request });
         self.send(complete)
     }
@@ -74,17 +84,23 @@ impl RawApi {
             let mut maybe_created = false;
             loop {
                 let request = Request { metadata_only, ..self.request("create", "", "") };
-                let error = match self.write(request, &PostParams::default(), object.clone()).await {
+                let error = match self.write(request, &GENERATED_NAME, object.clone()).await {
                     Err(error) if error.is_outcome_unknown() || maybe_created && error.is_already_exists() => error,
                     result => return result,
                 };
+
                 if !error.is_unanswered() {
-                    match self.find_created(name).await {
-                        Ok(created) => return created.ok_or(error),
+                    match self.find_created(existing_name(&error).unwrap_or(name)).await {
+                        Ok(Some(created)) => return Ok(created),
+                        // A write that timed out may have committed under a name that admission chose. Only the
+                        // response to another request reveals that name.
+                        Ok(None) if !maybe_created && error.code() != Some(500) => {}
+                        Ok(None) => return Err(error),
                         Err(list_error) if !list_error.is_outcome_unknown() => return Err(error),
                         Err(_) => {}
                     }
                 }
+
                 maybe_created = true;
                 tokio::time::sleep(backoff.next_delay()).await;
             }
@@ -151,6 +167,12 @@ impl RawApi {
         }
         to_bytes(&value)
     }
+}
+
+/// The name in an AlreadyExists error. It differs from the request's if admission has renamed the object.
+fn existing_name(error: &Error) -> Option<&str> {
+    let name = error.status()?.details.as_ref()?.name.as_str();
+    if error.is_already_exists() && !name.is_empty() { Some(name) } else { None }
 }
 
 fn options(params: &impl Serialize) -> Result<Value, Error> {

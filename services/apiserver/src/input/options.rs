@@ -61,6 +61,8 @@ pub(crate) struct WriteOptions {
     pub(crate) force: bool,
     /// Whether it is an apply, whose object already has its managed fields.
     pub(crate) is_apply: bool,
+    /// Whether the client has generated the name of a new object from its `generateName`.
+    pub(crate) is_name_generated: bool,
 }
 
 /// How unknown and duplicate fields are handled.
@@ -204,6 +206,7 @@ impl WriteOptions {
             field_validation: request.param("fieldValidation").unwrap_or_default().to_owned(),
             force,
             is_apply: false,
+            is_name_generated: request.info.verb == "create" && bool_param(request, "generatedName") == Some(true),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The create verb. The Pods of one ReplicaSet share some of its work, which is in [`fast_path`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use serde_json::Value;
 use trireme_machinery::status::{Reason, Status};
@@ -10,6 +11,7 @@ use super::engine::{Engine, Target};
 use super::fast_path::{self, FastPath};
 use super::mutation::{self, RunAdmission};
 use super::persist::{CommitOutcome, fill_system_fields};
+use super::proposed_name::ProposedName;
 use super::rendered::Parts;
 use super::templates::Template;
 use super::update::Decode;
@@ -98,20 +100,32 @@ impl Engine {
             reached_store: Default::default(),
         };
 
+        let proposed = ProposedName::of(&object, options);
         let mut retries_left = if self.can_collide(target, &object)? { MAX_ATTEMPTS - 1 } else { 0 };
-        loop {
-            match self.try_create(&write, NewObject { object, decode, template }, options).await {
+        let rejection = loop {
+            match self.try_create(&write, NewObject { object, decode, template }, proposed.as_ref(), options).await {
                 Ok(Attempt::Created(created)) => return Ok(created),
-                Ok(Attempt::Collided(collision)) if retries_left == 0 => return Err(collision),
+                Ok(Attempt::Collided(collision)) if retries_left == 0 => break collision,
                 Ok(Attempt::Collided(_)) => retries_left -= 1,
                 // A webhook or a policy was configured during this request, so the next attempt shows it everything.
                 Err(rejection) if fast_path::needs_whole_object(&write, &rejection) => write.withholds_object = false,
-                Err(rejection) => return Err(rejection),
+                Err(rejection) => break rejection,
             }
 
             // The attempt has consumed the object, so the next one starts from the request again.
             object = decode()?;
+        };
+
+        // The request may repeat one that has succeeded, and be rejected only for that, such as by a quota that the
+        // first has used up. The client then needs the name of the first one's object.
+        let may_have_committed = write.reached_store.load(Ordering::Relaxed) && rejection.code() >= 500;
+        if let Some(proposed) = proposed
+            && !may_have_committed
+            && let Some(name) = proposed.find_created(&write).await?
+        {
+            return Err(Status::already_exists(&target.resource(), &name));
         }
+        Err(rejection)
     }
 
     /// Whether the server chooses something for the object that may be taken: its name, or a Service's address or port.
@@ -124,9 +138,14 @@ impl Engine {
         &self,
         write: &WriteOp<'_>,
         NewObject { mut object, decode, template }: NewObject<'_>,
+        proposed: Option<&ProposedName>,
         options: &WriteOptions,
     ) -> Result<Attempt, Status> {
         let WriteOp { context, target, .. } = *write;
+
+        if let Some(proposed) = proposed {
+            proposed.hide(&mut object);
+        }
 
         // Record which fields the client has set, before admission adds others.
         let mut fast_path = None;
@@ -139,6 +158,9 @@ impl Engine {
 
         // A webhook may have changed any metadata, so the server checks it again before it adds its own.
         sanitize_metadata(write, &mut object)?;
+        if let Some(proposed) = proposed {
+            proposed.restore(&mut object);
+        }
         let is_name_generated = generate_name(&mut object);
         fill_system_fields(&mut object, context);
 
@@ -165,7 +187,11 @@ impl Engine {
         }
 
         // Linked writes, such as the IPAddress of a Service, are part of the object's transaction.
-        let linked_writes = std::mem::take(&mut completed.validated.linked_writes);
+        let mut linked_writes = std::mem::take(&mut completed.validated.linked_writes);
+        if let Some(proposed) = proposed {
+            linked_writes.extend(proposed.conditions(write, &name).await?);
+        }
+
         match write.persist(&key, None, Some(object), linked_writes, completed.raw_parts()).await? {
             CommitOutcome::Done(stored) => Ok(Attempt::Created(self.response_object(&target.kind, stored).await?)),
             // The name is in use. Only a generated one will be different in another attempt.

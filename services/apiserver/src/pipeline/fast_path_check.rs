@@ -15,6 +15,7 @@ use trireme_machinery::status::Status;
 use super::create::{self, Completed};
 use super::fast_path::FastPath;
 use super::mutation::RunAdmission;
+use super::proposed_name::ProposedName;
 use super::update::Decode;
 use super::write_op::WriteOp;
 use crate::input::options::WriteOptions;
@@ -110,6 +111,9 @@ impl<'a> Comparison<'a> {
 
     async fn prepare_ordinary(&self) -> Result<Value, Status> {
         let mut pod = (self.decode)()?;
+        if let Some(proposed) = ProposedName::of(&pod, self.options) {
+            proposed.hide(&mut pod);
+        }
         create::prepare(self.write, &mut pod, self.options).await?;
         Ok(pod)
     }

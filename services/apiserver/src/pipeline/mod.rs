@@ -35,6 +35,7 @@ mod offload;
 mod ownership;
 mod patch;
 mod persist;
+mod proposed_name;
 mod read;
 mod rendered;
 mod request_metrics;

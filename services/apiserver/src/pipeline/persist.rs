@@ -273,6 +273,13 @@ impl Engine {
                 let key = self.key(kind, namespace, name);
                 Ok(Change { key, expected_revision: None, value: None, lease: 0, cause: cause.copied() })
             }
+            LinkedWrite::CreateExpiring { key, value, lease } => {
+                let value = Some(value.clone());
+                Ok(Change { key: key.clone(), expected_revision: Some(0), value, lease: *lease, cause: None })
+            }
+            LinkedWrite::RequireAbsent { key } => {
+                Ok(Change { key: key.clone(), expected_revision: Some(0), value: None, lease: 0, cause: None })
+            }
         }
     }
 

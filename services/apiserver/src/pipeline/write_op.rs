@@ -214,7 +214,19 @@ impl WriteOp<'_> {
                 for warning in kind.hooks.warnings_before_create(object) {
                     context.warn(warning);
                 }
+
+                // In upstream, a Job without labels shares one map with its Pod template. So it also gets the labels
+                // that are generated for the Pods, such as `job-name`, and scripts select Jobs by those.
+                let shares_labels = kind.storage == "jobs"
+                    && context.has_default_labels()
+                    && object["metadata"]["labels"].is_object()
+                    && object["metadata"]["labels"] == object["spec"]["template"]["metadata"]["labels"];
+
                 mutation::with_kind_context(context, |hooks| kind.prepare_create(object, hooks));
+
+                if shares_labels {
+                    object["metadata"]["labels"] = object["spec"]["template"]["metadata"]["labels"].clone();
+                }
             }
             Some(old) => update::prepare(context, kind, self.subresource, object, old),
         }

@@ -36,6 +36,13 @@ pub(crate) struct Change {
     pub(crate) cause: Option<Cause>,
 }
 
+impl Change {
+    /// Whether it deletes a key that must not exist, and so is only a comparison.
+    fn is_only_condition(&self) -> bool {
+        self.value.is_none() && self.expected_revision == Some(0)
+    }
+}
+
 /// A key that a transaction does not change, but requires to be unchanged.
 #[derive(Debug, Clone)]
 pub(crate) struct Guard {
@@ -206,7 +213,8 @@ impl Transaction {
                 (Some(intended), Some(kv)) if change.expected_revision == Some(0) && *intended == kv.value => {
                     revision = Some(kv.mod_revision);
                 }
-                (None, None) if change.expected_revision != Some(0) => revision = revision.or(Some(store_revision)),
+                (None, None) if change.is_only_condition() => {}
+                (None, None) => revision = revision.or(Some(store_revision)),
                 _ => return None,
             }
         }
@@ -278,7 +286,7 @@ impl Transaction {
         }
 
         // The store keeps each change's cause with its revision, so that watchers can continue the trace.
-        for change in &self.changes {
+        for change in self.changes.iter().filter(|change| !change.is_only_condition()) {
             let key = Bytes::copy_from_slice(change.key.as_bytes());
             let cause = Some(self.cause(change));
             let op = match &change.value {

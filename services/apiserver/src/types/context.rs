@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -64,6 +64,7 @@ pub struct Context {
     request_object: Mutex<Option<Value>>,
     empty_fields: Mutex<Empties>,
     raw_data: Mutex<Option<String>>,
+    has_default_labels: AtomicBool,
     warnings: Mutex<Warnings>,
     annotations: Mutex<Vec<(String, String)>>,
     /// Audits the request if it ends without a response.
@@ -140,6 +141,7 @@ impl Context {
             request_object: Mutex::default(),
             empty_fields: Mutex::default(),
             raw_data: Mutex::default(),
+            has_default_labels: AtomicBool::new(false),
             warnings: Mutex::default(),
             annotations: Mutex::default(),
             audit_guard: Mutex::default(),
@@ -216,6 +218,16 @@ impl Context {
     /// The request's object with the lists and maps that were sent empty, as its kind's rules see it.
     pub(crate) fn with_empty_fields<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
         self.empty_fields.lock().restored(object)
+    }
+
+    /// Records whether the request's object was sent without labels, so that any labels are its defaults.
+    pub(crate) fn record_default_labels(&self, are_default: bool) {
+        self.has_default_labels.store(are_default, Ordering::Relaxed);
+    }
+
+    /// Whether the request's object was sent without labels.
+    pub(crate) fn has_default_labels(&self) -> bool {
+        self.has_default_labels.load(Ordering::Relaxed)
     }
 
     /// Records the raw JSON of the `data` field of a ControllerRevision in the request's body.

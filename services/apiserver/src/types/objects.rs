@@ -105,6 +105,10 @@ pub(crate) enum LinkedWrite {
         /// Its name.
         name: String,
     },
+    /// Creates a key that holds no object and must not exist yet. The store deletes it when its lease expires.
+    CreateExpiring { key: String, value: bytes::Bytes, lease: i64 },
+    /// Writes nothing, but fails the transaction if the key exists.
+    RequireAbsent { key: String },
 }
 
 /// Provides the writes that accompany those of a kind, such as the IPAddresses of a Service. Called after mutation and

@@ -18,7 +18,7 @@ pub(crate) struct PodControl {
     pub(crate) events: EventRecorder,
 }
 
-/// Builds a Pod from a template. Its name is generated here, once.
+/// Builds a Pod from a template. Its name is generated here, so that a repeated request creates no duplicate.
 pub(crate) fn from_template<O: TypedResource>(template: &PodTemplateSpec, owner: &O) -> v1::Pod {
     let meta = template.metadata.clone().unwrap_or_default();
     let base = names::prefix(owner.meta().name.as_deref().unwrap_or_default());
