@@ -92,6 +92,11 @@ pub(crate) fn trireme(profile: Profile) -> anyhow::Result<()> {
     run(workspace_build(profile)?.arg("--bin=trireme"))
 }
 
+/// Builds `trireme`, and the example that `cargo xtask programs` runs in Pods.
+pub(crate) fn programs() -> anyhow::Result<()> {
+    run(workspace_build(Profile::Dev)?.args(["--bins", "--features=trireme-tests/programs"]))
+}
+
 /// Gives every unoptimized build the features that the tests need, so that no package is compiled twice. Cargo unifies
 /// the features of the selected packages, and adds those of their dev-dependencies if an example is selected.
 fn workspace_build(profile: Profile) -> anyhow::Result<Command> {

@@ -11,7 +11,8 @@ use crate::{
 /// Draws the chart of docs/reference/performance.md.
 const CHART: &str = "load-tests/chart.py";
 /// The Python code that ruff and mypy check.
-const PYTHON_SOURCES: [&str; 5] = ["cli/python", CHART, "tests/golden", "tests/conformance", "tests/diagnosis"];
+const PYTHON_SOURCES: [&str; 6] =
+    ["cli/python", CHART, "tests/golden", "tests/conformance", "tests/diagnosis", "tests/programs"];
 /// The Python tests, which only ruff checks.
 const PYTHON_TESTS: &str = "tests/test_clusters";
 
@@ -20,10 +21,11 @@ pub(crate) fn rust() -> anyhow::Result<()> {
     // It yields to the suites that run beside it, which have deadlines.
     let mut clippy = command("nice");
     clippy.arg(cargo().get_program());
+    clippy.args(["clippy", "--workspace", "--all-targets", "--features=trireme-tests/programs"]);
     run::combine_errors([
         run(cargo().args(["fmt", "--all", "--check"])),
         dependencies::check(),
-        run(clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])),
+        run(clippy.args(["--locked", "--", "-D", "warnings"])),
         run(command(paths::tool("cargo-deny")).args(["--locked", "check", "licenses", "bans", "sources"])),
     ])
 }

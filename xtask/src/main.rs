@@ -22,6 +22,7 @@ mod netns;
 mod pass_list;
 mod paths;
 mod pgo;
+mod programs;
 mod release;
 #[cfg(test)]
 mod repository;
@@ -109,6 +110,13 @@ enum Command {
     Kind(docker::kind::Action),
     /// Run controller-runtime's own test suites on `trireme envtest` (Go).
     Envtest,
+    /// Run third-party operators and add-ons on clusters with real Pods (root, Go); `programs --help` lists them.
+    #[command(disable_help_flag = true)]
+    Programs {
+        /// The programs and options.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Inject faults into real store processes, and check linearizability and watches (root, Go).
     Faults(faults::Options),
     /// Generate and record the faults against which `trireme why` is tested (root); see `diagnosis --help`.
@@ -191,6 +199,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Compose { arguments } => test::compose(&arguments),
         Command::Kind(action) => docker::kind::run(&action),
         Command::Envtest => envtest::run(),
+        Command::Programs { arguments } => programs::run(&arguments),
         Command::Faults(options) => faults::run(&options),
         Command::Diagnosis { arguments } => diagnosis::run(&arguments),
         Command::Golden(options) => golden::run(&options),
