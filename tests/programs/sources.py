@@ -5,11 +5,12 @@ import os
 import shutil
 import subprocess
 import tempfile
+import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
 
+CHECKOUT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("TRIREME_CACHE", Path.home() / ".cache/trireme")) / "programs"
 
 GO_ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "-mod=mod -buildvcs=false", "GOGC": "400", "GOWORK": "off"}
@@ -40,17 +41,22 @@ class GoModule:
     path: str
     version: str
 
-    @cached_property
+    @property
     def directory(self) -> Path:
+        self.download()
+        return (self._cache / "source").resolve()
+
+    def download(self) -> None:
         link = self._cache / "source"
-        if not link.exists():
-            download = _go("mod", "download", "-json", f"{self.path}@{self.version}", directory=self._cache)
-            link.unlink(missing_ok=True)
-            link.symlink_to(json.loads(download)["Dir"])
-        return link.resolve()
+        if link.exists():
+            return
+        download = _go("mod", "download", "-json", f"{self.path}@{self.version}", directory=self._cache)
+        link.unlink(missing_ok=True)
+        link.symlink_to(json.loads(download)["Dir"])
 
     def build(self, package: str, name: str, variables: Sequence[str] = (), test: bool = False) -> Path:
         """Builds a package, or its tests, with the dependencies that the module's own go.mod selects."""
+        self.download()
         binary = self._cache / name
         if binary.exists():
             return binary
@@ -90,3 +96,15 @@ def conda(package: str, version: str) -> Path:
         options = ["--quiet", "--yes", "--channel=conda-forge", f"--prefix={prefix}"]
         subprocess.run([tool("micromamba"), "create", *options, f"{package}={version}"], check=True)
     return prefix / "bin"
+
+
+def kube_rs_example() -> Path:
+    """The binary of tests/programs/kube-rs, which xtask has built."""
+    if path := os.environ.get("KUBE_RS_EXAMPLE"):
+        return Path(path)
+    raise MissingToolError("needs the example kube-rs, which `cargo xtask programs` builds")
+
+
+def locked_version(crate: str) -> str:
+    packages = tomllib.loads((CHECKOUT / "Cargo.lock").read_text())["package"]
+    return next(f"v{package['version']}" for package in packages if package["name"] == crate)

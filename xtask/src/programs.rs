@@ -21,6 +21,6 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     build::programs()?;
 
     programs.arg("--trireme").arg(build::tested_binaries().join("trireme"));
-    programs.arg("--kube-rs").arg(build::Profile::Dev.directory().join("examples/kube-rs"));
+    programs.env("KUBE_RS_EXAMPLE", build::Profile::Dev.directory().join("examples/kube-rs"));
     execute(&mut programs)
 }

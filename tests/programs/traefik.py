@@ -1,0 +1,95 @@
+"""Traefik, from examples/traefik, under the conformance tests of the Gateway API."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+from programs.cluster import Cluster, eventually, expect, http_get
+from programs.images import Images
+from programs.program import Program
+from programs.sources import CHECKOUT, GoModule, conda
+
+VERSION = "3.7.1"
+# The release that this Traefik is built with.
+GATEWAY_API = GoModule("sigs.k8s.io/gateway-api", "v1.5.1")
+CONFORMANCE = GoModule("sigs.k8s.io/gateway-api/conformance", GATEWAY_API.version)
+
+PROFILES = ["GATEWAY-HTTP", "GATEWAY-GRPC", "GATEWAY-TLS"]
+
+GATEWAY_CLASS = """
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: traefik}
+spec: {controllerName: traefik.io/gateway-controller}
+"""
+
+
+def conformance_tests() -> Path:
+    return CONFORMANCE.build(".", "conformance.test", test=True)
+
+
+def prepare(images: Images) -> None:
+    images.add_binary(f"docker.io/library/traefik:v{VERSION}", conda("traefik", VERSION) / "traefik", "/traefik")
+
+    # CoreDNS serves only the tests of UDPRoute, which Traefik lacks, but its Pod must be ready.
+    echo = CONFORMANCE.build("./echo-basic", "echo-basic")
+    for name in set(re.findall(r"image: (\S+)", (CONFORMANCE.directory / "base/manifests.yaml").read_text())):
+        images.add_binary(name, echo, "/echo-basic")
+    conformance_tests()
+    GATEWAY_API.download()
+
+
+def install(cluster: Cluster) -> None:
+    for crd in sorted((GATEWAY_API.directory / "config/crd/standard").glob("*.yaml")):
+        cluster.apply(crd, "--server-side")
+    cluster.apply(CHECKOUT / "examples/traefik/controller.yaml")
+    cluster.apply(GATEWAY_CLASS)
+    cluster.wait_for_deployments("traefik")
+    cluster.wait_for_condition("gatewayclass traefik", "Accepted")
+
+
+def an_ingress_is_served(cluster: Cluster) -> None:
+    cluster.apply(CHECKOUT / "examples/web.yaml")
+    cluster.apply(CHECKOUT / "examples/traefik/ingress.yaml")
+
+    def request() -> None:
+        address = cluster.get("ingress web", "{.status.loadBalancer.ingress[0].ip}")
+        expect(address, "the Ingress has no address")
+        response = http_get(f"http://{address}/")
+        expect("web-" in response, response)
+
+    eventually(request)
+    cluster.kubectl("delete ingress web")
+
+
+def the_gateway_api_conformance_tests_pass(cluster: Cluster) -> None:
+    # A Gateway's listeners must have the ports of Traefik's entry points, and the tests choose the protocols.
+    resource = "-n traefik deployment traefik"
+    arguments = json.loads(cluster.get(resource, "{.spec.template.spec.containers[0].args}"))
+    arguments.remove("--entrypoints.websecure.http.tls=true")
+    ports = [8080, 8443, 8883]
+    arguments += ["--entrypoints.traefik.address=:9000", *(f"--entrypoints.p{n}.address=:{n}" for n in ports)]
+    arguments.remove("--entrypoints.traefik.address=:8080")
+    container = {"name": "traefik", "args": arguments, "readinessProbe": {"httpGet": {"port": 9000}}}
+    patch = {"spec": {"template": {"spec": {"containers": [container]}}}}
+    cluster.kubectl(f"patch {resource} --patch '{json.dumps(patch)}'")
+    patch = {"spec": {"ports": [{"name": f"p{port}", "port": port} for port in ports]}}
+    cluster.kubectl(f"-n traefik patch service traefik --patch '{json.dumps(patch)}'")
+    cluster.wait_for_deployments("traefik")
+
+    # The tests read the optional features that Traefik supports from the GatewayClass.
+    log = cluster.logs / "conformance.txt"
+    options = ["-test.v", "-gateway-class=traefik", f"-conformance-profiles={','.join(PROFILES)}"]
+    with log.open("w") as output:
+        command = [conformance_tests(), *options]
+        status = subprocess.run(command, env=cluster.environment, stdout=output, stderr=output, check=False).returncode
+
+    results = re.findall(r"^    --- (\w+): TestConformance/(\w+) ", log.read_text(), re.MULTILINE)
+    passed = [test for result, test in results if result == "PASS"]
+    failed = [test for result, test in results if result == "FAIL"]
+    print(f"         {len(passed)} tests passed, and {len(results) - len(passed) - len(failed)} do not apply")
+    expect(status == 0 and passed, f"failed: {', '.join(failed) or 'the setup'}; see {log}")
+
+
+PROGRAM = Program(f"v{VERSION}", prepare, install, [an_ingress_is_served, the_gateway_api_conformance_tests_pass])
