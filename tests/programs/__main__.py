@@ -31,6 +31,7 @@ NAMES = [
     "cloudnative-pg",
     "keda",
     "kyverno",
+    "kube-router",
 ]
 
 

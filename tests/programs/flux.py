@@ -12,7 +12,8 @@ from programs.sources import GoModule, tool
 
 FLUX = GoModule("github.com/fluxcd/flux2/v2", "v2.9.5")
 CONTROLLERS = {
-    name: GoModule(f"github.com/fluxcd/{name}", "v1.9.5") for name in ["source-controller", "kustomize-controller"]
+    "source-controller": GoModule("github.com/fluxcd/source-controller", "v1.9.0"),
+    "kustomize-controller": GoModule("github.com/fluxcd/kustomize-controller", "v1.9.5"),
 }
 
 SYNC = """

@@ -28,18 +28,14 @@ def tool(name: str) -> str:
     raise MissingToolError(f"needs {name}")
 
 
-def _go(*arguments: str | Path, directory: Path) -> str:
-    command = [tool("go"), *arguments]
-    environment = os.environ | GO_ENVIRONMENT
-    return subprocess.run(command, cwd=directory, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
-
-
 @dataclass(frozen=True)
 class GoModule:
     """A Go module. It contains its repository's manifests as well as its code."""
 
     path: str
     version: str
+    # The release of Go that it needs, if that is newer than Trireme's tests need. Go downloads it.
+    toolchain: str | None = None
 
     @property
     def directory(self) -> Path:
@@ -50,7 +46,7 @@ class GoModule:
         link = self._cache / "source"
         if link.exists():
             return
-        download = _go("mod", "download", "-json", f"{self.path}@{self.version}", directory=self._cache)
+        download = self._go("mod", "download", "-json", f"{self.path}@{self.version}", directory=self._cache)
         link.unlink(missing_ok=True)
         link.symlink_to(json.loads(download)["Dir"])
 
@@ -67,7 +63,7 @@ class GoModule:
             linker_flags = " ".join(["-s -w", *(f"-X {variable}" for variable in variables)])
             flags = [f"-modfile={self._copy_go_mod(Path(scratch))}", f"-ldflags={linker_flags}", *GO_COMPILER_FLAGS]
             verb = ["test", "-c", "-vet=off"] if test else ["build"]
-            _go(*verb, *flags, "-o", output, package, directory=self.directory)
+            self._go(*verb, *flags, "-o", output, package, directory=self.directory)
             output.rename(binary)
         return binary
 
@@ -77,15 +73,21 @@ class GoModule:
         directory.mkdir(parents=True, exist_ok=True)
         return directory
 
+    def _go(self, *arguments: str | Path, directory: Path) -> str:
+        environment = os.environ | GO_ENVIRONMENT
+        if self.toolchain:
+            environment["GOTOOLCHAIN"] = self.toolchain
+        return subprocess.check_output([tool("go"), *arguments], cwd=directory, env=environment, text=True)
+
     def _copy_go_mod(self, directory: Path) -> Path:
         for name in ["go.mod", "go.sum"]:
             shutil.copyfile(self.directory / name, directory / name)
 
         # A download lacks the repository's other modules. They are published with the same version.
-        for rule in json.loads(_go("mod", "edit", "-json", directory=directory)).get("Replace") or []:
+        for rule in json.loads(self._go("mod", "edit", "-json", directory=directory)).get("Replace") or []:
             if rule["New"]["Path"].startswith("."):
                 module = rule["Old"]["Path"]
-                _go("mod", "edit", f"-replace={module}={module}@{self.version}", directory=directory)
+                self._go("mod", "edit", f"-replace={module}={module}@{self.version}", directory=directory)
         return directory / "go.mod"
 
 
