@@ -14,7 +14,7 @@ use trireme_machinery::{duration, tree};
 
 use super::{Attributes, Operation, Plugin};
 use crate::pod::{items, text};
-use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
+use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy};
 use trireme_service::cache::{Digest, LookupCache, digest};
 
 /// The prefix of audit annotation keys.
@@ -71,7 +71,7 @@ struct Settings {
 struct ReviewStatus {
     allowed: bool,
     reason: String,
-    audit_annotations: Option<BTreeMap<String, String>>,
+    audit_annotations: BTreeMap<String, String>,
 }
 
 // === impl ImagePolicyWebhook ===
@@ -117,8 +117,7 @@ impl ImageBackend {
             "spec": spec,
             "status": {"allowed": false},
         });
-        let body = self.remote.call(review.to_string().into(), attributes.context.deadline, &self.retry).await?;
-        let response: ReviewStatus = review_status("ImageReview", &body)?;
+        let response: ReviewStatus = self.remote.review(&review, attributes.context.deadline, &self.retry).await?;
         let [allow_ttl, deny_ttl] = self.ttls;
         self.cache.put(key, response.clone(), if response.allowed { allow_ttl } else { deny_ttl });
         Ok(response)
@@ -194,7 +193,7 @@ impl Plugin for ImagePolicyWebhook {
             }
             Err(reason) => return Err(attributes.forbidden(reason)),
         };
-        for (key, value) in response.audit_annotations.iter().flatten() {
+        for (key, value) in &response.audit_annotations {
             context.add_audit_annotation(&format!("{ANNOTATION_PREFIX}{key}"), value);
         }
         match (response.allowed, response.reason.as_str()) {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
@@ -13,11 +15,30 @@ use trireme_service::tls::{self, ClientAuth, Identity};
 pub(crate) struct Received {
     pub(crate) path: String,
     pub(crate) authorization: String,
+    pub(crate) accept_encoding: String,
     pub(crate) body: String,
 }
 
-/// Computes the status code and JSON body from the server's origin and the request.
-type Responder = dyn Fn(&str, &Received) -> (u16, String) + Send + Sync;
+/// Computes the whole HTTP response from the server's origin and the request.
+type Responder = dyn Fn(&str, &Received) -> Vec<u8> + Send + Sync;
+
+/// An HTTP response. Each line of `headers` ends with CRLF.
+pub(crate) fn http_response(code: u16, headers: &str, body: impl AsRef<[u8]>) -> Vec<u8> {
+    let body = body.as_ref();
+    let head = format!("HTTP/1.1 {code} Status\r\n{headers}content-length: {}\r\n\r\n", body.len());
+    [head.as_bytes(), body].concat()
+}
+
+/// A successful HTTP response with a compressed body.
+pub(crate) fn gzip_response(body: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    std::io::Write::write_all(&mut encoder, body).unwrap();
+    http_response(200, "content-encoding: gzip\r\n", encoder.finish().unwrap())
+}
+
+fn json_response((code, body): (u16, String)) -> Vec<u8> {
+    http_response(code, "content-type: application/json\r\n", body)
+}
 
 /// A running test server.
 pub(crate) struct TestServer {
@@ -29,8 +50,14 @@ pub(crate) struct TestServer {
 }
 
 impl TestServer {
-    /// Starts a server.
+    /// Starts a server. `respond` returns a status code and a JSON body.
     pub(crate) async fn start(respond: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static) -> Self {
+        Self::start_raw(move |origin, request| json_response(respond(origin, request))).await
+    }
+
+    /// Starts a server whose `respond` returns the whole response. After one of HTTP/1.0, it closes the connection
+    /// without TLS's close_notify.
+    pub(crate) async fn start_raw(respond: impl Fn(&str, &Received) -> Vec<u8> + Send + Sync + 'static) -> Self {
         let self_signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let (certificate, key) = (self_signed.cert.pem(), self_signed.signing_key.serialize_pem());
         let identity = Identity::from_pem(certificate.as_bytes(), key.as_bytes()).unwrap();
@@ -42,6 +69,7 @@ impl TestServer {
     pub(crate) async fn start_plaintext(
         respond: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static,
     ) -> Self {
+        let respond = move |origin: &str, request: &Received| json_response(respond(origin, request));
         Self::listen(None, String::new(), Arc::new(respond)).await
     }
 
@@ -96,6 +124,9 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 Some((name, value)) if name.eq_ignore_ascii_case("authorization") => {
                     request.authorization = value.trim().to_owned();
                 }
+                Some((name, value)) if name.eq_ignore_ascii_case("accept-encoding") => {
+                    request.accept_encoding = value.trim().to_owned();
+                }
                 _ => {}
             }
             line.clear();
@@ -107,12 +138,11 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_exact(&mut body).await?;
         request.body = String::from_utf8(body).unwrap();
         received.lock().push(request.clone());
-        let (code, text) = respond(origin, &request);
-        let response = format!(
-            "HTTP/1.1 {code} Status\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
-            text.len()
-        );
-        stream.write_all(response.as_bytes()).await?;
+        let response = respond(origin, &request);
+        stream.write_all(&response).await?;
         stream.flush().await?;
+        if response.starts_with(b"HTTP/1.0") {
+            return Ok(());
+        }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::remote::{AuthResult, RemoteAuthenticator};
 use crate::types::{Authenticated, UserInfo};
 use crate::webhooks::client::TIMEOUT;
-use crate::webhooks::{RemoteWebhook, RetryPolicy, review_status};
+use crate::webhooks::{RemoteWebhook, RetryPolicy};
 
 /// The token authentication webhook.
 pub(crate) struct TokenWebhook {
@@ -45,11 +45,8 @@ impl RemoteAuthenticator for TokenWebhook {
         });
         let retry =
             RetryPolicy { attempt_timeout: TIMEOUT, initial_backoff: self.initial_backoff, retry_all_errors: false };
-        let response = self.remote.call(review.to_string().into(), Instant::now() + TIMEOUT, &retry).await;
-        let status: ReviewStatus =
-            response.and_then(|body| review_status("TokenReview", &body)).inspect_err(|reason| {
-                tracing::error!(%reason, "token authentication webhook failed");
-            })?;
+        let response = self.remote.review::<ReviewStatus>(&review, Instant::now() + TIMEOUT, &retry).await;
+        let status = response.inspect_err(|reason| tracing::error!(%reason, "token authentication webhook failed"))?;
         let accepted = if status.audiences.is_empty() { &self.audiences } else { &status.audiences };
         let audiences: Vec<String> = audiences.iter().filter(|audience| accepted.contains(audience)).cloned().collect();
         if audiences.is_empty() {

@@ -15,7 +15,7 @@ use trireme_machinery::path::Path;
 use super::attributes::{Attributes, Decision, Verdict};
 use super::configuration::WebhookConfiguration;
 use crate::types::UserInfo;
-use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
+use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy};
 use trireme_service::cache::{Digest, LookupCache, digest};
 
 pub(super) use conditions::Conditions;
@@ -107,9 +107,8 @@ impl Webhook {
     /// Calls the webhook.
     pub(super) async fn call(&self, request: &ReviewRequest, deadline: Instant) -> Decision {
         let started = Instant::now();
-        let review = self.version.review(&request.spec).to_string();
-        let response = self.remote.call(review.into(), deadline, &self.retry).await;
-        let response = response.and_then(|body| review_status::<review::Status>("SubjectAccessReview", &body));
+        let review = self.version.review(&request.spec);
+        let response = self.remote.review::<review::Status>(&review, deadline, &self.retry).await;
         let result = match &response {
             Ok(_) => "success",
             Err(_) if Instant::now() >= deadline => "canceled",

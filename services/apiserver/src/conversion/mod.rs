@@ -89,10 +89,10 @@ impl Converter {
                 .start(),
             None => tracing::Span::none(),
         };
-        let response = self.clients.post(&target, request.body.clone(), Instant::now() + TIMEOUT, false);
+        let response = self.clients.post(&target, &request.kind, request.body.clone(), Instant::now() + TIMEOUT);
         let response = tracing::Instrument::instrument(response, span)
             .await
-            .map_err(|reason| webhook_error(format!("failed: {reason}")))?;
+            .map_err(|error| webhook_error(format!("failed: {}", error.reason)))?;
         let converted = request.verify(response).map_err(|reason| webhook_error(format!("failed: {reason}")))?;
         if converted.len() != to_convert.len() {
             return Err(webhook_error(format!("returned {} objects, expected {}", converted.len(), to_convert.len())));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use trireme_machinery::gvk::GroupVersionKind;
 use uuid::Uuid;
 
-use crate::webhooks::review::{Review, check_uid};
+use crate::webhooks::review::{Review, ReviewResult, check_uid};
 
 const GROUP: &str = "apiextensions.k8s.io";
 const KIND: &str = "ConversionReview";
@@ -16,23 +16,17 @@ const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 /// A request to a conversion webhook.
 pub(super) struct ConversionRequest {
     uid: String,
-    version: &'static str,
+    pub(super) kind: GroupVersionKind,
     pub(super) body: Bytes,
 }
 
 /// A conversion webhook's response.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(super) struct Response {
     uid: Option<String>,
-    converted_objects: Option<Vec<Value>>,
-    result: Option<ResultStatus>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct ResultStatus {
-    status: Option<String>,
-    message: Option<String>,
+    converted_objects: Vec<Value>,
+    result: ReviewResult,
 }
 
 // === impl ConversionRequest ===
@@ -48,34 +42,36 @@ impl ConversionRequest {
             "kind": KIND,
             "apiVersion": format!("{GROUP}/{version}"),
             "request": {"uid": uid, "desiredAPIVersion": api_version, "objects": objects},
+            // Kubernetes sends an empty response, which some webhooks fill in instead of creating one.
+            "response": {"uid": "", "convertedObjects": null, "result": {"metadata": {}}},
         });
-        Some(Self { uid, version, body: review.to_string().into() })
+        Some(Self { uid, kind: GroupVersionKind::new(GROUP, version, KIND), body: review.to_string().into() })
     }
 
     /// Validates the response and returns its objects.
     pub(super) fn verify(&self, review: Review<Response>) -> Result<Vec<Value>, String> {
         // The older version did not require these checks.
-        let strict = self.version == "v1";
+        let strict = self.kind.version == "v1";
         if strict {
-            review.check_kind(&GroupVersionKind::new(GROUP, self.version, KIND))?;
+            review.check_kind(&self.kind)?;
         }
         let response = review.response.ok_or("no response provided")?;
         if strict {
             check_uid(&self.uid, response.uid.as_deref())?;
         }
-        let result = response.result.unwrap_or_default();
-        let status = result.status.unwrap_or_default();
-        match result.message.filter(|message| !message.is_empty()) {
-            _ if status == "Success" => Ok(response.converted_objects.unwrap_or_default()),
-            Some(message) => Err(message),
-            None => Err(format!("response.result.status was '{status}', not 'Success'")),
+
+        let ReviewResult { status, message, .. } = response.result;
+        if status == "Success" {
+            return Ok(response.converted_objects);
         }
+        Err(if message.is_empty() { format!("response.result.status was '{status}', not 'Success'") } else { message })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::webhooks::go_json;
 
     #[test]
     fn invalid_response_errors_match_upstream() {
@@ -89,7 +85,8 @@ mod tests {
         let sent: Value = serde_json::from_slice(&request.body).unwrap();
         assert_eq!(sent["request"]["desiredAPIVersion"], "example.com/v2");
         assert_eq!(sent["request"]["objects"], json!([object]));
-        let verify = |request: &ConversionRequest, reply: Value| request.verify(serde_json::from_value(reply).unwrap());
+        assert_eq!(sent["response"], json!({"uid": "", "convertedObjects": null, "result": {"metadata": {}}}));
+        let verify = |request: &ConversionRequest, reply: Value| request.verify(go_json::from_value(reply).unwrap());
         let version = json!("apiextensions.k8s.io/v1");
         let reply = |response: Value| json!({"kind": KIND, "apiVersion": version, "response": response});
         assert_eq!(

@@ -1,22 +1,23 @@
 //! Posts JSON to webhooks.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode, header, response};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http::{HeaderValue, Request, StatusCode, header};
+use http_body_util::Full;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
-use trireme_machinery::codec::deep;
-use trireme_machinery::gvk::GroupResource;
-use trireme_machinery::status::Status;
+use tokio::time::{Instant, sleep, timeout_at};
+use trireme_machinery::gvk::GroupVersionKind;
+use trireme_machinery::status::{Reason, Status};
 use trireme_service::connect::Pool;
 use trireme_service::tls::{Https, Identity, accept_any_server, client_config_with};
 use trireme_telemetry::Hop;
 use url::{Position, Url};
 
 use super::identity::ClientCredentials;
+use super::response::Response;
 use super::{Identities, Target, errors};
 use crate::outbound::trust;
 use crate::outbound::{self, dial::authority};
@@ -27,12 +28,12 @@ use trireme_service::cache::LookupCache;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum response size.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// How much of a non-JSON response is included in the error.
-const MAX_ERROR_BYTES: usize = 2048;
 /// The maximum number of webhooks with cached connections.
 const MAX_CLIENTS: usize = 200;
 /// The maximum number of requests in a chain of redirects, as in Go.
 const MAX_REQUESTS: usize = 10;
+/// How many times a request is repeated because of a `Retry-After` header, as in client-go.
+const MAX_RETRIES: usize = 10;
 /// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
@@ -47,16 +48,34 @@ pub(crate) struct Clients {
 
 /// Why a call failed.
 #[derive(Debug)]
-pub(super) struct CallError {
+pub(crate) struct CallError {
     /// The message, in Kubernetes' wording.
-    pub(super) reason: String,
+    pub(crate) reason: String,
+    /// The HTTP code, if the webhook responded with an error.
+    pub(crate) code: Option<u16>,
     /// Whether a retry may succeed.
     pub(super) retryable: bool,
 }
 
 impl From<String> for CallError {
     fn from(reason: String) -> Self {
-        Self { reason, retryable: false }
+        Self { reason, code: None, retryable: false }
+    }
+}
+
+impl From<Status> for CallError {
+    /// Classifies an error response as upstream's `DefaultShouldRetry` does.
+    fn from(status: Status) -> Self {
+        let is_internal = match status.reason {
+            Reason::InternalError => true,
+            Reason::Unknown | Reason::Other(_) => status.code == 500,
+            _ => false,
+        };
+        let retryable = is_internal
+            || status.is_timeout()
+            || status.is_too_many_requests()
+            || status.retry_after_seconds().is_some();
+        Self { reason: status.message, code: Some(status.code), retryable }
     }
 }
 
@@ -75,52 +94,55 @@ impl Clients {
         Self { identities: Arc::new(identities), ..self.clone() }
     }
 
-    /// Posts a body and parses the response, or returns an error message. If `include_timeout` is set, the URL includes
-    /// the timeout.
+    /// Posts a review of this kind, and decodes the response.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         target: &Target,
+        kind: &GroupVersionKind,
         body: Bytes,
         deadline: Instant,
-        include_timeout: bool,
-    ) -> Result<T, String> {
-        let body = self.post_raw(target, body, deadline, include_timeout).await.map_err(|error| error.reason)?;
-        deep::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
+    ) -> Result<T, CallError> {
+        let response = self.post_raw(target, body, deadline).await?;
+        response.decode(kind).map_err(CallError::from)
     }
 
-    /// Posts a body and returns the unparsed response.
+    /// Posts a body and returns a successful response.
     pub(super) async fn post_raw(
         &self,
         target: &Target,
         body: Bytes,
         deadline: Instant,
-        include_timeout: bool,
-    ) -> Result<Bytes, CallError> {
+    ) -> Result<Response, CallError> {
         let seconds = deadline.saturating_duration_since(Instant::now()).as_secs_f64().ceil();
-        let query = if include_timeout && seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
-        let url = format!("{}{}{query}", target.origin, target.path);
-        let with_url = |error: CallError| CallError { reason: format!("Post \"{url}\": {}", error.reason), ..error };
-        let exchange = self.exchange_following_redirects(target, format!("{}{query}", target.path), body);
-        let (head, body) = match timeout_at(deadline, exchange).await {
-            Ok(result) => result.map_err(with_url)?,
-            Err(_) => return Err(with_url("context deadline exceeded".to_owned().into())),
-        };
-        if head.status.is_success() {
-            return Ok(body);
+        let query = if seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
+        let path = format!("{}{query}", target.path);
+
+        let result = timeout_at(deadline, self.exchange_with_retries(target, &path, body)).await;
+        let result = result.unwrap_or_else(|_| Err("context deadline exceeded".to_owned().into()));
+        let response = result.map_err(|error| CallError {
+            reason: format!("Post \"{}{path}\": {}", target.origin, error.reason),
+            ..error
+        })?;
+
+        match response.failure() {
+            Some(status) => Err(status.into()),
+            None => Ok(response),
         }
-        let is_text = head
-            .headers
-            .get(header::CONTENT_TYPE)
-            .is_none_or(|content_type| content_type.as_bytes().starts_with(b"text/"));
-        let text =
-            if is_text { String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)]) } else { "unknown".into() };
-        let status = Status::generic(head.status.as_u16(), "POST", &GroupResource::new("", ""), "", text.trim());
-        let retryable = head.headers.contains_key(header::RETRY_AFTER)
-            || matches!(
-                head.status,
-                StatusCode::TOO_MANY_REQUESTS | StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT
-            );
-        Err(CallError { reason: status.message, retryable })
+    }
+
+    /// Repeats a request for as long as an overloaded or failing webhook responds with `Retry-After`.
+    async fn exchange_with_retries(&self, target: &Target, path: &str, body: Bytes) -> Result<Response, CallError> {
+        for _ in 0..MAX_RETRIES {
+            let response = self.exchange_following_redirects(target, path.to_owned(), body.clone()).await?;
+
+            let is_transient = response.status == StatusCode::TOO_MANY_REQUESTS || response.status.is_server_error();
+            match response.retry_after_seconds() {
+                Some(seconds) if is_transient => sleep(Duration::from_secs(u64::try_from(seconds).unwrap_or(0))).await,
+                _ => return Ok(response),
+            }
+        }
+
+        self.exchange_following_redirects(target, path.to_owned(), body).await
     }
 
     /// Follows the redirects that keep a request's body, as Go's client does. Web frameworks send them for a path that
@@ -130,14 +152,14 @@ impl Clients {
         target: &Target,
         mut path: String,
         body: Bytes,
-    ) -> Result<(response::Parts, Bytes), CallError> {
+    ) -> Result<Response, CallError> {
         for _ in 0..MAX_REQUESTS {
-            let (head, response) = self.exchange(target, &path, body.clone()).await?;
+            let response = self.exchange(target, &path, body.clone()).await?;
 
-            let keeps_body = matches!(head.status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-            match head.headers.get(header::LOCATION) {
+            let keeps_body = matches!(response.status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+            match response.headers.get(header::LOCATION) {
                 Some(location) if keeps_body => path = redirected_path(&target.origin, &path, location)?,
-                _ => return Ok((head, response)),
+                _ => return Ok(response),
             }
         }
 
@@ -145,7 +167,7 @@ impl Clients {
     }
 
     /// `path` includes the query.
-    async fn exchange(&self, target: &Target, path: &str, body: Bytes) -> Result<(response::Parts, Bytes), CallError> {
+    async fn exchange(&self, target: &Target, path: &str, body: Bytes) -> Result<Response, CallError> {
         if outbound::is_isolated() {
             return Err(outbound::ISOLATED.to_owned().into());
         }
@@ -161,6 +183,7 @@ impl Clients {
             .header(header::HOST, host)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*")
+            .header(header::ACCEPT_ENCODING, "gzip")
             .header(header::USER_AGENT, USER_AGENT)
             .body(Full::new(body))
             .map_err(|error| error.to_string())?;
@@ -180,13 +203,13 @@ impl Clients {
         };
         let transport_error = |error: &(dyn std::error::Error + 'static)| CallError {
             reason: errors::describe(error, &address),
-            retryable: errors::is_reset(error),
+            code: None,
+            // A retry may reach another endpoint.
+            retryable: errors::has_kind(error, io::ErrorKind::ConnectionReset),
         };
         let response =
             self.client(target, credentials)?.request(request).await.map_err(|error| transport_error(&error))?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| transport_error(&*error))?;
-        Ok((head, body.to_bytes()))
+        Response::read(response, MAX_RESPONSE_BYTES).await.map_err(|error| transport_error(&error))
     }
 
     fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<Pool, String> {

@@ -30,11 +30,11 @@ pub(super) fn describe(error: &(dyn Error + 'static), address: &str) -> String {
     }
 }
 
-/// Whether the peer reset the connection. A retry may reach another endpoint.
-pub(super) fn is_reset(error: &(dyn Error + 'static)) -> bool {
+/// Whether an I/O error of this kind is among the causes.
+pub(super) fn has_kind(error: &(dyn Error + 'static), kind: io::ErrorKind) -> bool {
     let mut current = Some(error);
     while let Some(error) = current {
-        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
+        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == kind) {
             return true;
         }
         current = source_of(error);

@@ -4,14 +4,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
-use trireme_machinery::patch::merge;
+use trireme_machinery::meta;
 use trireme_service::Backoff;
 
 use super::client::CallError;
 use super::kubeconfig::{self, Cluster, Context, File, load_data_or_file};
+use super::response::Response;
 use super::target::ConnectionOptions;
 use super::{Clients, Identities, Target};
 
@@ -39,6 +41,13 @@ pub(crate) struct RetryPolicy {
     pub(crate) initial_backoff: Duration,
     /// Whether every error is retried, not only transient ones.
     pub(crate) retry_all_errors: bool,
+}
+
+/// A review whose response is in its `status`.
+#[derive(Deserialize)]
+struct StatusReview<T> {
+    #[serde(default)]
+    status: T,
 }
 
 // === impl RemoteWebhook ===
@@ -73,12 +82,23 @@ impl RemoteWebhook {
         Ok(Self { clients: clients.with_identities(identities), target })
     }
 
+    /// Posts a review, and returns the `status` of the response.
+    pub(crate) async fn review<T: DeserializeOwned + Default>(
+        &self,
+        review: &Value,
+        deadline: Instant,
+        retry: &RetryPolicy,
+    ) -> Result<T, String> {
+        let response = self.call(review.to_string().into(), deadline, retry).await?;
+        Ok(response.decode::<StatusReview<T>>(&meta::gvk(review))?.status)
+    }
+
     /// Posts a body, retrying until there is a response or the attempts are exhausted.
-    pub(crate) async fn call(&self, body: Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, String> {
+    pub(crate) async fn call(&self, body: Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Response, String> {
         let mut backoff =
             Backoff::new(retry.initial_backoff, MAX_BACKOFF).with_factor(BACKOFF_FACTOR).with_jitter(JITTER);
         for _ in 1..MAX_ATTEMPTS {
-            let CallError { reason, retryable } = match self.attempt(&body, deadline, retry).await {
+            let CallError { reason, retryable, .. } = match self.attempt(&body, deadline, retry).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -91,22 +111,10 @@ impl RemoteWebhook {
         self.attempt(&body, deadline, retry).await.map_err(|error| error.reason)
     }
 
-    async fn attempt(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, CallError> {
+    async fn attempt(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Response, CallError> {
         let attempt_deadline = deadline.min(Instant::now() + retry.attempt_timeout);
-        self.clients.post_raw(&self.target, body.clone(), attempt_deadline, true).await
+        self.clients.post_raw(&self.target, body.clone(), attempt_deadline).await
     }
-}
-
-/// Parses the `status` of a webhook's response to a review of this kind. Null counts as absent, as it does in Go.
-pub(crate) fn review_status<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T, String> {
-    let response: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let is_other_kind = response["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);
-    if !response.is_object() || is_other_kind {
-        return Err(format!("the response is not a {kind}"));
-    }
-    let mut response = merge::apply(&json!({}), &response).map_err(|error| error.to_string())?;
-    let status = response.get_mut("status").map_or_else(|| json!({}), Value::take);
-    serde_json::from_value(status).map_err(|error| error.to_string())
 }
 
 fn cluster_target(cluster: Cluster, base: &Path) -> Result<Target, String> {
@@ -127,7 +135,7 @@ fn cluster_target(cluster: Cluster, base: &Path) -> Result<Target, String> {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use serde::Deserialize;
+    use serde_json::json;
 
     use super::*;
     use crate::auth::testing::Objects;
@@ -159,27 +167,6 @@ mod tests {
         assert!(load(&[&good, &bad], None).is_err());
         assert_eq!(load(&[&bad, &good], Some("good")).unwrap(), "https://good.example.com");
         assert!(load(&[&bad, &good], Some("bad")).unwrap_err().starts_with("a bad certificate path: "));
-    }
-
-    #[test]
-    fn response_must_match_the_review_kind() {
-        #[derive(Debug, Default, PartialEq, Deserialize)]
-        #[serde(default)]
-        struct Status {
-            allowed: bool,
-            reason: String,
-        }
-        let parse = |response: Value| review_status::<Status>("SubjectAccessReview", response.to_string().as_bytes());
-        let allowed = || Status { allowed: true, ..Status::default() };
-        let status = json!({"allowed": true, "reason": null});
-        assert_eq!(parse(json!({"kind": "SubjectAccessReview", "status": status})), Ok(allowed()));
-        assert_eq!(parse(json!({"status": status})), Ok(allowed()));
-        assert_eq!(parse(json!({"status": null})), Ok(Status::default()));
-        for invalid in
-            [json!({"kind": "TokenReview", "status": status}), json!({"status": "Failure"}), json!([]), json!(null)]
-        {
-            assert!(parse(invalid.clone()).is_err(), "{invalid}");
-        }
     }
 
     #[tokio::test]

@@ -1,6 +1,5 @@
 //! Calls one webhook for one write.
 
-use serde_json::{Value, json};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 use trireme_machinery::go::quote;
@@ -73,8 +72,9 @@ impl Call<'_> {
         let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(TIMEOUT));
         // Validating webhooks run in parallel, so their caller measures them together.
         let _wait = self.mutating.then(|| context.start_wait());
-        let response = clients.post::<ReviewResponse>(target, request.into(), deadline, true).await;
-        let response = response.map_err(|reason| CallError::CallFailed(format!("failed to call webhook: {reason}")))?;
+        let response = clients.post::<ReviewResponse>(target, &version.kind(), request.into(), deadline).await;
+        let response =
+            response.map_err(|error| CallError::CallFailed(format!("failed to call webhook: {}", error.reason)))?;
         let verdict = response
             .verify(version, &uid, self.mutating)
             .map_err(|reason| CallError::CallFailed(format!("received invalid webhook response: {reason}")))?;
@@ -111,9 +111,6 @@ fn denied(name: &str, status: Option<Status>) -> Status {
     if matches!(status.status.as_str(), "" | "Success") {
         "Failure".clone_into(&mut status.status);
     }
-    if status.metadata == Value::Null {
-        status.metadata = json!({});
-    }
     status
 }
 
@@ -129,6 +126,8 @@ pub(super) fn deadline_exceeded() -> Status {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::{Engine as _, alphabet};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::infallible;
 use trireme_machinery::status::Status;
@@ -15,10 +14,12 @@ use super::super::Attributes;
 use super::super::matching::Matched;
 use super::super::request::Request;
 use super::super::versioned::VersionedObjects;
-use crate::webhooks::review::{Review, check_uid};
+use crate::webhooks::review::{Review, ReviewResult, check_uid};
 
 const GROUP: &str = "admission.k8s.io";
 const KIND: &str = "AdmissionReview";
+/// Go's `base64.StdEncoding`, which ignores the unused bits of the last character.
+const GO_BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// A version of AdmissionReview.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,17 +51,16 @@ struct AdmissionRequest<'a> {
 #[derive(Debug, Deserialize)]
 pub(super) struct ReviewResponse(Review<Response>);
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct Response {
     uid: Option<String>,
-    allowed: Option<bool>,
-    #[serde(default, deserialize_with = "read_status")]
-    status: Option<Status>,
+    allowed: bool,
+    status: Option<ReviewResult>,
     patch: Option<GoBytes>,
     patch_type: Option<String>,
-    audit_annotations: Option<BTreeMap<String, String>>,
-    warnings: Option<Vec<String>>,
+    audit_annotations: BTreeMap<String, String>,
+    warnings: Vec<String>,
 }
 
 /// A `[]byte`, in either form that Go's decoder accepts.
@@ -76,17 +76,12 @@ impl GoBytes {
     fn decode(self) -> Result<Vec<u8>, String> {
         match self {
             // Go skips line breaks, which MIME encoders such as base64(1) insert.
-            Self::Base64(text) => STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string()),
+            Self::Base64(text) => GO_BASE64
+                .decode(text.replace(['\r', '\n'], ""))
+                .map_err(|error| format!("illegal base64 data in response.patch: {error}")),
             Self::Array(bytes) => Ok(bytes),
         }
     }
-}
-
-/// Reads a `Status`, treating `null` fields as absent, as Go does.
-fn read_status<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Status>, D::Error> {
-    let Some(mut fields) = Option::<Map<String, Value>>::deserialize(deserializer)? else { return Ok(None) };
-    fields.retain(|_, value| !value.is_null());
-    serde_json::from_value(Value::Object(fields)).map(Some).map_err(D::Error::custom)
 }
 
 /// A webhook's verified response.
@@ -113,11 +108,13 @@ impl Version {
         })
     }
 
-    fn as_str(self) -> &'static str {
-        match self {
+    /// The kind of a review in this version.
+    pub(super) fn kind(self) -> GroupVersionKind {
+        let version = match self {
             Self::V1 => "v1",
             Self::V1Beta1 => "v1beta1",
-        }
+        };
+        GroupVersionKind::new(GROUP, version, KIND)
     }
 }
 
@@ -131,7 +128,7 @@ pub(super) fn build(
 ) -> Vec<u8> {
     let review = AdmissionReview {
         kind: KIND,
-        api_version: format!("{GROUP}/{}", version.as_str()),
+        api_version: version.kind().api_version(),
         request: AdmissionRequest {
             uid,
             request: Request::new(attributes, &matched.kind, &matched.gvk),
@@ -153,18 +150,18 @@ impl ReviewResponse {
         let mut patch_type = response.patch_type;
         if version == Version::V1 {
             check_uid(uid, response.uid.as_deref())?;
-            review.check_kind(&GroupVersionKind::new(GROUP, version.as_str(), KIND))?;
+            review.check_kind(&version.kind())?;
             check_patch(mutating, &patch, patch_type.as_deref())?;
         } else {
             patch_type = (!patch.is_empty()).then(|| "JSONPatch".to_owned());
         }
         Ok(Verdict {
-            allowed: response.allowed.unwrap_or_default(),
-            status: response.status,
+            allowed: response.allowed,
+            status: response.status.map(Status::from),
             patch: if mutating { patch } else { Vec::new() },
             patch_type: patch_type.unwrap_or_default(),
-            annotations: response.audit_annotations.unwrap_or_default(),
-            warnings: response.warnings.unwrap_or_default(),
+            annotations: response.audit_annotations,
+            warnings: response.warnings,
         })
     }
 }

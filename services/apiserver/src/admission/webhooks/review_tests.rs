@@ -1,3 +1,4 @@
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use trireme_kinds::Registry;
 
@@ -5,23 +6,40 @@ use super::*;
 use crate::admission::versioned::VersionedObject;
 use crate::admission::{Operation, Reinvocation, Versions};
 use crate::types::{Context, RequestInfo, UserInfo};
+use crate::webhooks::go_json;
 
 const UID: &str = "u-1";
 
 fn verify(version: Version, mutating: bool, response: Value) -> Result<Verdict, String> {
-    serde_json::from_value::<ReviewResponse>(response).unwrap().verify(version, UID, mutating)
+    go_json::from_value::<ReviewResponse>(response).unwrap().verify(version, UID, mutating)
 }
 
 #[test]
 fn a_patch_is_read_in_every_form_that_go_accepts() {
-    for patch in [json!("W3t9XQ=="), json!("W3t9\r\nXQ==\n"), json!(b"[{}]")] {
+    for patch in [json!("W3t9XQ=="), json!("W3t9\r\nXQ==\n"), json!("W3t9XR=="), json!(b"[{}]")] {
         let response = json!({"uid": UID, "allowed": true, "patchType": "JSONPatch", "patch": patch});
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
         assert_eq!(verify(Version::V1, true, review).unwrap().patch, b"[{}]", "{patch}");
     }
 
-    let error = serde_json::from_value::<ReviewResponse>(json!({"response": {"patch": [256]}})).unwrap_err();
-    assert!(error.to_string().contains("a base64 string or an array of bytes"), "{error}");
+    let error = go_json::from_value::<ReviewResponse>(json!({"response": {"patch": [256]}})).unwrap_err();
+    assert!(error.contains("a base64 string or an array of bytes"), "{error}");
+}
+
+/// A denial that failed to decode would admit the write under `failurePolicy: Ignore`.
+#[test]
+fn a_denial_is_read_with_any_nulls_and_any_code() {
+    let details = json!({"name": null, "retryAfterSeconds": null, "causes": [{"reason": null, "message": "m"}]});
+    let status = json!({"kind": "", "metadata": null, "reason": null, "code": -1, "details": details});
+    let response = json!({"uid": UID, "status": status, "warnings": [null], "auditAnnotations": {"a": null}});
+    let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
+
+    let verdict = verify(Version::V1, false, review).unwrap();
+    assert!(!verdict.allowed);
+    assert_eq!(verdict.annotations["a"], "");
+    let expected =
+        json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "details": {"causes": [{"message": "m"}]}});
+    assert_eq!(json!(verdict.status), expected);
 }
 
 /// The cases and messages of upstream's `TestVerifyAdmissionResponse`.
