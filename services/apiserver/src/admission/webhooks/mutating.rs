@@ -6,10 +6,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 use trireme_kinds::Kind;
-use trireme_machinery::codec::deep;
 use trireme_machinery::go::quote;
 use trireme_machinery::meta;
 use trireme_machinery::patch::json::Patch;
@@ -20,12 +19,12 @@ use super::super::matching::Matched;
 use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Plugin};
 use super::call::{self, Call, CallError};
-use super::review::Verdict;
 use super::source::Webhook;
 use super::{WebhookDispatcher, Webhooks};
 use crate::input::decode;
 use crate::types::Objects;
 use crate::types::audit::Level;
+use crate::webhooks::go_json;
 
 /// The key prefixes of the audit annotations that record whether the object was mutated, and the patch.
 const MUTATION_ANNOTATION_PREFIX: &str = "mutation.webhook.admission.k8s.io/";
@@ -67,7 +66,7 @@ impl MutatingAdmissionWebhook {
         let dispatcher = &self.webhooks.dispatcher;
         let verdict =
             Call { webhook, attributes, matched, objects, mutating: true }.invoke(&dispatcher.clients).await?;
-        let Some(patch) = read_patch(&verdict)? else { return Ok(None) };
+        let Some(patch) = read_patch(&verdict.patch)? else { return Ok(None) };
         let Some(object) = objects.object.as_deref() else {
             let name = quote(&webhook.name);
             return Err(internal(format!(
@@ -80,7 +79,7 @@ impl MutatingAdmissionWebhook {
         let kind = matched.body_kind(&self.objects.reader().kinds());
         let kind = kind.ok_or_else(|| internal(format!("no kind {} is registered", matched.gvk)))?;
         let patched = patch.apply(object).map_err(|error| internal(error.to_string()))?;
-        if !meta::gvk(&patched).kind.is_empty() && meta::gvk(&patched) != meta::gvk(object) {
+        if changes_kind(object, &patched) {
             return Err(internal(format!("admission webhook {} changed the object's kind", quote(&webhook.name))));
         }
         let decoded = decode::decode(&kind, patched, Strictness::Ignore);
@@ -99,18 +98,33 @@ fn internal(reason: String) -> CallError {
     CallError::Rejected(Status::internal(reason))
 }
 
-/// A verdict's patch, or `None` if it is empty.
-fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, CallError> {
-    if verdict.patch.is_empty() {
+/// Parses a webhook's patch. Returns `None` if it has no operations.
+fn read_patch(text: &[u8]) -> Result<Option<Patch>, CallError> {
+    if text.is_empty() {
         return Ok(None);
     }
+
     let undecodable =
         |reason: String| CallError::CallFailed(format!("received undecodable patch in webhook response: {reason}"));
-    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| undecodable(error.to_string()))?;
-    if patch == json!([]) {
+    let mut operations: Vec<Map<String, Value>> =
+        go_json::parse(text).and_then(go_json::from_value).map_err(undecodable)?;
+    if operations.is_empty() {
         return Ok(None);
     }
-    Patch::decode(&patch).map(Some).map_err(|error| undecodable(error.to_string()))
+
+    // Upstream reads a field only when an operation needs it. One of the wrong type is then an error in applying the
+    // patch, which no `failurePolicy` ignores.
+    for operation in &mut operations {
+        operation.retain(|name, value| name == "value" || value.is_string());
+    }
+    Patch::decode(&Value::from(operations)).map(Some).map_err(|error| undecodable(error.to_string()))
+}
+
+/// Whether a patch named another kind or version. Removing either field is allowed, since decoding restores it.
+fn changes_kind(original: &Value, patched: &Value) -> bool {
+    let differs = |before: &str, after: &str| !after.is_empty() && after != before;
+    differs(meta::kind(original), meta::kind(patched))
+        || differs(meta::api_version(original), meta::api_version(patched))
 }
 
 #[async_trait]
@@ -195,5 +209,37 @@ impl Plugin for MutatingAdmissionWebhook {
             attributes.reinvocation.webhooks.end_first_round(attributes.object.as_deref().unwrap_or(&Value::Null));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The results are those of kube-apiserver 1.34.
+    #[test]
+    fn a_patch_is_read_as_leniently_as_upstream_reads_it() {
+        for text in ["", "null", "[ ]"] {
+            assert!(matches!(read_patch(text.as_bytes()), Ok(None)), "{text}");
+        }
+        assert!(matches!(read_patch(b"{}"), Err(CallError::CallFailed { .. })));
+
+        let apply = |text: &str| read_patch(text.as_bytes()).unwrap().unwrap().apply(&json!({}));
+        let added = apply(r#"[{"op": "add", "from": 0, "path": "/a", "value": ["\ud800", null]}]"#);
+        assert_eq!(added.unwrap(), json!({"a": ["\u{fffd}", null]}));
+        for text in ["[null]", r#"[{"op": 0, "path": "/a"}]"#] {
+            assert_eq!(apply(text).unwrap_err().to_string(), "Unexpected kind: unknown");
+        }
+    }
+
+    #[test]
+    fn a_patch_may_remove_the_kind_or_version_but_not_change_them() {
+        let original = json!({"apiVersion": "v1", "kind": "ConfigMap"});
+        assert!(!changes_kind(&original, &json!({"kind": "ConfigMap"})));
+        assert!(!changes_kind(&original, &json!({})));
+        assert!(changes_kind(&original, &json!({"kind": "Secret"})));
+        assert!(changes_kind(&original, &json!({"apiVersion": "v2"})));
     }
 }
