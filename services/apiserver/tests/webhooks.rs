@@ -42,6 +42,16 @@ fn config_map(name: &str, data: &Value) -> Value {
     json!({"metadata": {"name": name}, "data": data})
 }
 
+/// Asserts that the admission webhook metrics have these samples, whose names lack the common prefix.
+async fn assert_metrics(cluster: &Cluster, samples: &[&str]) {
+    let metrics = cluster.get("/metrics").await.text;
+    let found: Vec<&str> =
+        metrics.lines().filter_map(|line| line.strip_prefix("apiserver_admission_webhook_")).collect();
+    for sample in samples {
+        assert!(found.contains(sample), "{sample} is not among {found:#?}");
+    }
+}
+
 #[tokio::test]
 async fn objects_are_mutated_in_order_and_then_validated() {
     let cluster = Cluster::start().await;
@@ -98,9 +108,16 @@ async fn objects_are_mutated_in_order_and_then_validated() {
     );
     assert_eq!(deletion["oldObject"]["metadata"]["name"], "x");
     assert_eq!(deletion["options"]["kind"], "DeleteOptions");
+
+    let samples = [
+        r#"request_total{name="a-first.example.com",type="admit",operation="CREATE",code="200",rejected="false"} 2"#,
+        r#"admission_duration_seconds_count{name="judge.example.com",type="validating",operation="UPDATE",rejected="true"} 1"#,
+        r#"rejection_count{name="judge.example.com",type="validating",operation="UPDATE",error_type="no_error",rejection_code="403"} 1"#,
+        r#"rejection_count{name="a-first.example.com",type="admit",operation="DELETE",error_type="apiserver_internal_error",rejection_code="0"} 1"#,
+    ];
+    assert_metrics(&cluster, &samples).await;
 }
 
-/// As in the conformance tests with Pods: a patched object is defaulted like a request body.
 #[tokio::test]
 async fn a_redirect_is_followed_only_within_the_origin() {
     let cluster = Cluster::start().await;
@@ -130,6 +147,7 @@ async fn a_redirect_is_followed_only_within_the_origin() {
     assert!(other.requests("/final/").is_empty());
 }
 
+/// As in the conformance tests with Pods: a patched object is defaulted like a request body.
 #[tokio::test]
 async fn fields_added_by_a_webhook_are_defaulted() {
     let cluster = Cluster::start().await;
@@ -189,6 +207,13 @@ async fn unreachable_webhook_follows_its_failure_policy() {
         assert_eq!(rejected.message(), format!("Internal error occurred: {call}"));
     }
     assert_eq!(create("open").await.status, 201);
+
+    let samples = [
+        r#"rejection_count{name="slow.example.com",type="validating",operation="CREATE",error_type="calling_webhook_error",rejection_code="503"} 1"#,
+        r#"request_total{name="open.example.com",type="validating",operation="CREATE",code="503",rejected="false"} 1"#,
+        r#"fail_open_count{name="open.example.com",type="validating"} 1"#,
+    ];
+    assert_metrics(&cluster, &samples).await;
 }
 
 #[tokio::test]

@@ -19,9 +19,22 @@ use crate::webhooks::client::TIMEOUT;
 #[derive(Debug)]
 pub(super) enum CallError {
     /// The webhook returned no valid response. Its `failurePolicy` decides the outcome.
-    CallFailed(String),
-    /// The webhook denied the request, or must not be called.
-    Rejected(Status),
+    CallFailed {
+        reason: String,
+        /// The code for the metrics: that of the webhook's HTTP error, or the one that upstream gives this failure.
+        code: u16,
+    },
+    /// The webhook denied the request.
+    Denied(Status),
+    /// The webhook must not be called, or its patch cannot be applied.
+    Internal(Status),
+}
+
+impl CallError {
+    /// A failed call.
+    pub(super) fn failed(code: u16, reason: impl Into<String>) -> Self {
+        Self::CallFailed { reason: reason.into(), code }
+    }
 }
 
 /// A call to a webhook.
@@ -45,8 +58,8 @@ impl Call<'_> {
         let result = self.send(clients).instrument(span.clone()).await;
         let outcome = match &result {
             Ok(_) => "allowed",
-            Err(CallError::Rejected(_)) => "denied",
-            Err(CallError::CallFailed(reason)) => {
+            Err(CallError::Denied(_) | CallError::Internal(_)) => "denied",
+            Err(CallError::CallFailed { reason, .. }) => {
                 span.fail(format!("webhook {}: {reason}", quote(&self.webhook.name)));
                 if self.webhook.fail_open { "failed open" } else { "failed" }
             }
@@ -62,10 +75,10 @@ impl Call<'_> {
         }
         let version = Version::negotiate(&webhook.review_versions).ok_or_else(|| {
             let reason = "webhook does not accept known AdmissionReview versions (v1, v1beta1)";
-            CallError::CallFailed(format!("could not create admission objects: {reason}"))
+            CallError::failed(400, format!("could not create admission objects: {reason}"))
         })?;
         let target = webhook.target.as_ref();
-        let target = target.map_err(|reason| CallError::CallFailed(format!("could not get REST client: {reason}")))?;
+        let target = target.map_err(|reason| CallError::failed(500, format!("could not get REST client: {reason}")))?;
         let context = attributes.context;
         let uid = Uuid::new_v4().to_string();
         let request = review::build(version, &uid, self.matched, attributes, self.objects);
@@ -73,16 +86,17 @@ impl Call<'_> {
         // Validating webhooks run in parallel, so their caller measures them together.
         let _wait = self.mutating.then(|| context.start_wait());
         let response = clients.post::<ReviewResponse>(target, &version.kind(), request.into(), deadline).await;
-        let response =
-            response.map_err(|error| CallError::CallFailed(format!("failed to call webhook: {}", error.reason)))?;
+        let response = response.map_err(|error| {
+            CallError::failed(error.code.unwrap_or(503), format!("failed to call webhook: {}", error.reason))
+        })?;
         let verdict = response
             .verify(version, &uid, self.mutating)
-            .map_err(|reason| CallError::CallFailed(format!("received invalid webhook response: {reason}")))?;
+            .map_err(|reason| CallError::failed(503, format!("received invalid webhook response: {reason}")))?;
         for (key, value) in &verdict.annotations {
             context.add_audit_annotation(&format!("{}/{key}", webhook.name), value);
         }
         verdict.warnings.iter().for_each(|warning| context.warn(warning));
-        if verdict.allowed { Ok(verdict) } else { Err(CallError::Rejected(denied(&webhook.name, verdict.status))) }
+        if verdict.allowed { Ok(verdict) } else { Err(CallError::Denied(denied(&webhook.name, verdict.status))) }
     }
 }
 
@@ -90,10 +104,10 @@ impl Call<'_> {
 fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), CallError> {
     match side_effects {
         Some("None" | "NoneOnDryRun") => Ok(()),
-        None => Err(CallError::CallFailed("Webhook SideEffects is nil".to_owned())),
+        None => Err(CallError::failed(400, "Webhook SideEffects is nil")),
         Some(_) => {
             let reason = format!("admission webhook {} does not support dry run", quote(name));
-            Err(CallError::Rejected(Status::bad_request(reason)))
+            Err(CallError::Internal(Status::bad_request(reason)))
         }
     }
 }
@@ -135,9 +149,9 @@ mod tests {
         for side_effects in ["None", "NoneOnDryRun"] {
             assert!(check_dry_run("x", Some(side_effects)).is_ok());
         }
-        let Err(CallError::Rejected(status)) = check_dry_run("x", Some("Some")) else { panic!() };
+        let Err(CallError::Internal(status)) = check_dry_run("x", Some("Some")) else { panic!() };
         assert_eq!((status.code, &*status.message), (400, "admission webhook \"x\" does not support dry run"));
-        assert!(matches!(check_dry_run("x", None), Err(CallError::CallFailed(_))));
+        assert!(matches!(check_dry_run("x", None), Err(CallError::CallFailed { .. })));
     }
 
     /// The cases of upstream's `TestToStatusErr`.

@@ -5,6 +5,7 @@
 
 mod call;
 mod conditions;
+mod instrumentation;
 pub(crate) mod mutating;
 mod review;
 mod source;

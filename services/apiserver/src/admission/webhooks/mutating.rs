@@ -20,7 +20,7 @@ use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Plugin};
 use super::call::{self, Call, CallError};
 use super::source::Webhook;
-use super::{WebhookDispatcher, Webhooks};
+use super::{WebhookDispatcher, Webhooks, instrumentation};
 use crate::input::decode;
 use crate::types::Objects;
 use crate::types::audit::Level;
@@ -63,9 +63,17 @@ impl MutatingAdmissionWebhook {
         matched: &Matched,
         objects: &VersionedObjects<'_>,
     ) -> Result<Option<Patched>, CallError> {
+        let call = Call { webhook, attributes, matched, objects, mutating: true };
+        let started = Instant::now();
+        let result = self.call_and_patch(&call).await;
+        instrumentation::record(&call, started.elapsed(), result.as_ref().err());
+        result
+    }
+
+    async fn call_and_patch(&self, call: &Call<'_>) -> Result<Option<Patched>, CallError> {
+        let &Call { webhook, attributes, matched, objects, .. } = call;
         let dispatcher = &self.webhooks.dispatcher;
-        let verdict =
-            Call { webhook, attributes, matched, objects, mutating: true }.invoke(&dispatcher.clients).await?;
+        let verdict = call.invoke(&dispatcher.clients).await?;
         let Some(patch) = read_patch(&verdict.patch)? else { return Ok(None) };
         let Some(object) = objects.object.as_deref() else {
             let name = quote(&webhook.name);
@@ -74,7 +82,7 @@ impl MutatingAdmissionWebhook {
             )));
         };
         if verdict.patch_type != "JSONPatch" {
-            return Err(CallError::CallFailed(format!("unsupported patch type {}", quote(&verdict.patch_type))));
+            return Err(CallError::failed(400, format!("unsupported patch type {}", quote(&verdict.patch_type))));
         }
         let kind = matched.body_kind(&self.objects.reader().kinds());
         let kind = kind.ok_or_else(|| internal(format!("no kind {} is registered", matched.gvk)))?;
@@ -95,7 +103,7 @@ impl MutatingAdmissionWebhook {
 }
 
 fn internal(reason: String) -> CallError {
-    CallError::Rejected(Status::internal(reason))
+    CallError::Internal(Status::internal(reason))
 }
 
 /// Parses a webhook's patch. Returns `None` if it has no operations.
@@ -105,7 +113,7 @@ fn read_patch(text: &[u8]) -> Result<Option<Patch>, CallError> {
     }
 
     let undecodable =
-        |reason: String| CallError::CallFailed(format!("received undecodable patch in webhook response: {reason}"));
+        |reason: String| CallError::failed(503, format!("received undecodable patch in webhook response: {reason}"));
     let mut operations: Vec<Map<String, Value>> =
         go_json::parse(text).and_then(go_json::from_value).map_err(undecodable)?;
     if operations.is_empty() {
@@ -194,15 +202,15 @@ impl Plugin for MutatingAdmissionWebhook {
                     }
                     attributes.replace_object(patched.object);
                 }
-                Err(CallError::Rejected(status)) => return Err(status),
-                Err(CallError::CallFailed(reason)) if webhook.fail_open => {
+                Err(CallError::Denied(status) | CallError::Internal(status)) => return Err(status),
+                Err(CallError::CallFailed { reason, .. }) if webhook.fail_open => {
                     tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
                     context.add_audit_annotation(&format!("failed-open.{key}"), &webhook.name);
                     if context.deadline <= Instant::now() {
                         return Err(call::deadline_exceeded());
                     }
                 }
-                Err(CallError::CallFailed(reason)) => return Err(call::call_failed(webhook, &reason)),
+                Err(CallError::CallFailed { reason, .. }) => return Err(call::call_failed(webhook, &reason)),
             }
         }
         if attributes.reinvocation.should_reinvoke && !is_reinvoke {

@@ -14,7 +14,7 @@ use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Operation, Plugin};
 use super::call::{self, Call, CallError};
 use super::source::Webhook;
-use super::{WebhookDispatcher, Webhooks};
+use super::{WebhookDispatcher, Webhooks, instrumentation};
 use crate::types::Objects;
 
 /// The prefix of audit annotation keys.
@@ -44,10 +44,14 @@ impl ValidatingAdmissionWebhook {
         objects: &VersionedObjects<'_>,
     ) -> Result<(), Status> {
         let call = Call { webhook, attributes, matched, objects, mutating: false };
-        match call.invoke(&self.webhooks.dispatcher.clients).await {
+        let started = Instant::now();
+        let result = call.invoke(&self.webhooks.dispatcher.clients).await;
+        instrumentation::record(&call, started.elapsed(), result.as_ref().err());
+
+        match result {
             Ok(_) => Ok(()),
-            Err(CallError::Rejected(status)) => Err(status),
-            Err(CallError::CallFailed(reason)) if webhook.fail_open => {
+            Err(CallError::Denied(status) | CallError::Internal(status)) => Err(status),
+            Err(CallError::CallFailed { reason, .. }) if webhook.fail_open => {
                 tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
                 attributes.context.add_audit_annotation(
                     &format!("{FAILED_OPEN_ANNOTATION_PREFIX}round_0_index_{index}"),
@@ -55,7 +59,7 @@ impl ValidatingAdmissionWebhook {
                 );
                 Ok(())
             }
-            Err(CallError::CallFailed(reason)) => Err(call::call_failed(webhook, &reason)),
+            Err(CallError::CallFailed { reason, .. }) => Err(call::call_failed(webhook, &reason)),
         }
     }
 }
