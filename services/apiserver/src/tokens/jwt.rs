@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::keys::{SigningKey, VerifyingKey};
 use trireme_pki::jwt_provider;
 
+const MALFORMED_CLAIMS: &str = "malformed token claims";
+
 #[derive(Deserialize)]
 struct Header {
     alg: String,
-    #[serde(default)]
-    kid: String,
+    kid: Option<String>,
     /// Extensions that a reader of the token must understand. None are supported.
     #[serde(default)]
     crit: Option<Vec<String>>,
@@ -35,25 +36,35 @@ pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String
 
 /// Returns the claims without verifying them.
 pub(crate) fn decode_unverified<T: DeserializeOwned>(token: &str) -> Option<T> {
-    jsonwebtoken::dangerous::insecure_decode_claims(token).ok()
+    serde_json::from_slice(&unverified_payload(token)?).ok()
+}
+
+/// Returns the JSON of the claims without verifying it.
+pub(crate) fn unverified_payload(token: &str) -> Option<Vec<u8>> {
+    let segments: Vec<&str> = token.splitn(4, '.').collect();
+    let [_, payload, _] = segments[..] else { return None };
+    URL_SAFE_NO_PAD.decode(payload.replace(['\r', '\n'], "")).ok()
 }
 
 /// A parsed token whose signature has not been verified.
-pub(crate) struct UnverifiedToken<'t> {
+pub(crate) struct UnverifiedToken {
     /// The signature algorithm.
     pub(crate) algorithm: String,
     /// The ID of the signing key; empty if the header has none.
     pub(crate) key_id: String,
     /// The signed part.
-    message: &'t str,
+    pub(crate) message: String,
     /// The signature, in base64.
-    signature: &'t str,
-    claims: &'t str,
+    pub(crate) signature: String,
+    /// The JSON of the claims.
+    pub(crate) payload: Vec<u8>,
 }
 
-impl<'t> UnverifiedToken<'t> {
+impl UnverifiedToken {
     /// Parses a token.
-    pub(crate) fn parse(token: &'t str) -> Result<Self, String> {
+    pub(crate) fn parse(token: &str) -> Result<Self, String> {
+        // Upstream ignores whitespace, such as the newline that ends a token in a file.
+        let token: String = token.split_whitespace().collect();
         let (message, signature) = token.rsplit_once('.').ok_or("not a signed token")?;
         let (header, claims) = message.split_once('.').ok_or("not a signed token")?;
         let header: Header = decode_segment(header).ok_or("malformed token header")?;
@@ -61,17 +72,21 @@ impl<'t> UnverifiedToken<'t> {
             return Err("the token requires an unsupported extension".into());
         }
         URL_SAFE_NO_PAD.decode(signature).map_err(|_| "malformed token signature")?;
-        Ok(Self { algorithm: header.alg, key_id: header.kid, message, signature, claims })
+
+        Ok(Self {
+            algorithm: header.alg,
+            key_id: header.kid.unwrap_or_default(),
+            message: message.to_owned(),
+            signature: signature.to_owned(),
+            payload: URL_SAFE_NO_PAD.decode(claims).map_err(|_| MALFORMED_CLAIMS)?,
+        })
     }
 
     /// Whether this key signed the token.
     pub(crate) fn is_signed_by(&self, key: &DecodingKey) -> bool {
-        verify(&self.algorithm, self.message, self.signature, key)
-    }
-
-    /// Parses the claims.
-    pub(crate) fn claims<T: DeserializeOwned>(&self) -> Result<T, String> {
-        decode_segment(self.claims).ok_or_else(|| "malformed token claims".into())
+        jwt_provider::install();
+        let Ok(algorithm) = self.algorithm.parse() else { return false };
+        jsonwebtoken::crypto::verify(&self.signature, self.message.as_bytes(), key, algorithm).unwrap_or(false)
     }
 }
 
@@ -84,14 +99,7 @@ pub(crate) fn decode<T: DeserializeOwned>(token: &str, keys: &[VerifyingKey]) ->
     if !candidates.any(|key| unverified.is_signed_by(&key.decoding_key())) {
         return Err("invalid signature, no keys found".into());
     }
-    unverified.claims()
-}
-
-/// Whether `signature`, in base64, is a valid signature of `message` by `key`.
-pub(crate) fn verify(algorithm: &str, message: &str, signature: &str, key: &DecodingKey) -> bool {
-    jwt_provider::install();
-    let Ok(algorithm) = algorithm.parse() else { return false };
-    jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+    serde_json::from_slice(&unverified.payload).map_err(|_| MALFORMED_CLAIMS.to_owned())
 }
 
 fn decode_segment<T: DeserializeOwned>(encoded: &str) -> Option<T> {
@@ -114,6 +122,17 @@ mod tests {
         let forged = token.replacen('.', "x.", 1);
         assert!(decode::<Value>(&forged, &[key.verifying_key().clone()]).is_err());
         assert!(decode::<Value>("nope", &[]).is_err());
+    }
+
+    /// As kube-apiserver 1.34 does.
+    #[test]
+    fn line_breaks_in_a_token_are_ignored() {
+        let key = SigningKey::from_pem(generate_pem_key().as_bytes()).unwrap();
+        let token = encode(&json!({"sub": "a"}), &key).unwrap();
+        for token in [format!("{token}\n"), token.replace('.', ".\r\n")] {
+            assert_eq!(decode_unverified::<Value>(&token), Some(json!({"sub": "a"})));
+            assert_eq!(decode::<Value>(&token, &[key.verifying_key().clone()]), Ok(json!({"sub": "a"})));
+        }
     }
 
     /// An ES256 and an RS256 token with the header of earlier releases and of Kubernetes, signed with `openssl dgst`.

@@ -38,6 +38,14 @@ pub(crate) fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, String>
     T::deserialize(Field { value, path: String::new() }).map_err(|error| error.to_string())
 }
 
+/// Parses an object into a struct whose fields have lowercase names, which the keys may spell in any case. Go's own
+/// decoder allows that, although Kubernetes' does not.
+pub(crate) fn from_slice_ignoring_case<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+    let entries: Map<String, Value> = from_value(parse(text)?)?;
+    let entries = entries.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value));
+    from_value(Value::Object(entries.collect()))
+}
+
 /// Decodes `text` over an earlier value of the same key: objects are merged, and a null leaves a scalar as it is.
 fn merge(target: &mut Value, text: &str, levels: usize) -> Result<(), String> {
     if levels == 0 || !text.trim_start().starts_with('{') {

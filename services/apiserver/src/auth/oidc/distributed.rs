@@ -9,6 +9,7 @@ use trireme_machinery::go::quote;
 use super::https_client::HttpsClient;
 use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Claims;
+use crate::webhooks::go_json;
 use trireme_service::cache::{LookupCache, digest};
 
 /// The maximum number of claim sources whose keys are cached.
@@ -46,11 +47,11 @@ impl ClaimResolver {
     fn endpoint(&self, claims: &Claims) -> Result<Option<Endpoint>, String> {
         let names = claims.get("_claim_names").filter(|_| !claims.contains_key(&self.claim));
         let Some(names) = names else { return Ok(None) };
-        let names: HashMap<String, String> = HashMap::deserialize(names)
+        let names: HashMap<String, String> = go_json::from_value(names.clone())
             .map_err(|error| format!("oidc: error parsing distributed claim names: {error}"))?;
         let sources = claims.get("_claim_sources").ok_or("oidc: no claim sources")?;
-        let mut sources: HashMap<String, Endpoint> =
-            HashMap::deserialize(sources).map_err(|error| format!("oidc: could not parse claim sources: {error}"))?;
+        let mut sources: HashMap<String, Endpoint> = go_json::from_value(sources.clone())
+            .map_err(|error| format!("oidc: could not parse claim sources: {error}"))?;
         let Some(source) = names.get(&self.claim) else { return Ok(None) };
         let endpoint = sources.remove(source);
         let endpoint = endpoint
@@ -61,7 +62,7 @@ impl ClaimResolver {
     /// Fetches and verifies the endpoint's token, which contains the claim.
     async fn resolve(&self, endpoint: &Endpoint, requirements: &TokenRequirements) -> Result<Claims, String> {
         let (url, claim) = (&endpoint.endpoint, &self.claim);
-        let document = self.client.get(url, &endpoint.access_token).await;
+        let document = self.client.get_claims(url, &endpoint.access_token).await;
         let document =
             document.map_err(|reason| format!("while getting distributed claim {}: {reason}", quote(claim)))?;
         let token = String::from_utf8_lossy(&document.body);

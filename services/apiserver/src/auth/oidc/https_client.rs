@@ -1,13 +1,11 @@
 //! Fetches an issuer's documents.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::{AUTHORIZATION, CACHE_CONTROL, HOST, LOCATION, USER_AGENT};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, HOST, LOCATION, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use trireme_machinery::go::quote;
@@ -16,6 +14,7 @@ use url::Url;
 
 use crate::outbound::dial::{Endpoint, empty_body};
 use crate::outbound::trust;
+use crate::webhooks::response::Response;
 
 /// The timeout for fetching a document.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +32,7 @@ pub(super) struct HttpsClient {
 }
 
 pub(super) struct Document {
-    pub(super) body: Bytes,
+    pub(super) body: Vec<u8>,
     /// How long it may be cached.
     pub(super) ttl: Duration,
 }
@@ -46,37 +45,51 @@ impl HttpsClient {
         Ok(Self { tls })
     }
 
-    /// Fetches a document, sending `token` unless it is empty.
-    pub(super) async fn get(&self, url: &str, token: &str) -> Result<Document, String> {
-        let result = timeout(TIMEOUT, self.get_following_redirects(url, token)).await;
-        let result = result.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
-        result.map_err(|reason| format!("Get {}: {reason}", quote(url)))
+    /// Fetches a discovery document or a key set.
+    pub(super) async fn get(&self, url: &str) -> Result<Document, String> {
+        self.fetch(url, "", StatusCode::OK..=StatusCode::OK).await
     }
 
-    async fn get_following_redirects(&self, url: &str, token: &str) -> Result<Document, String> {
+    /// Fetches distributed claims, sending `token` unless it is empty.
+    pub(super) async fn get_claims(&self, url: &str, token: &str) -> Result<Document, String> {
+        self.fetch(url, token, StatusCode::OK..=StatusCode::IM_USED).await
+    }
+
+    async fn fetch(&self, url: &str, token: &str, accepted: RangeInclusive<StatusCode>) -> Result<Document, String> {
+        let result = timeout(TIMEOUT, self.get_following_redirects(url, token)).await;
+        let reason = match result {
+            Ok(Ok(Response { status, headers, body })) if accepted.contains(&status) => {
+                return Ok(Document { body, ttl: ttl(&headers) });
+            }
+            Ok(Ok(Response { status, body, .. })) => {
+                format!("{status}: {}", String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)]))
+            }
+            Ok(Err(reason)) => reason,
+            Err(_) => "context deadline exceeded".to_owned(),
+        };
+        Err(format!("Get {}: {reason}", quote(url)))
+    }
+
+    async fn get_following_redirects(&self, url: &str, token: &str) -> Result<Response, String> {
         let mut url = Url::parse(url).map_err(|reason| reason.to_string())?;
         for _ in 0..MAX_REDIRECTS {
-            let (head, body) = self.call(&url, token).await?.into_parts();
-            // Do not follow redirects with a token, which would leak it.
-            let redirect = head.headers.get(LOCATION).filter(|_| head.status.is_redirection() && token.is_empty());
-            if let Some(location) = redirect.and_then(|location| location.to_str().ok()) {
-                url = url.join(location).map_err(|reason| reason.to_string())?;
-                continue;
+            let response = self.call(&url, token).await?;
+            let next = match response.headers.get(LOCATION).and_then(|location| location.to_str().ok()) {
+                Some(location) if response.status.is_redirection() => url.join(location),
+                _ => return Ok(response),
+            };
+
+            let next = next.map_err(|reason| reason.to_string())?;
+            if !token.is_empty() && next.origin() != url.origin() {
+                let origin = next.origin().ascii_serialization();
+                return Err(format!("refusing to send the access token to another origin, {origin}"));
             }
-            let body = Limited::new(body, MAX_BYTES).collect().await.map_err(|error| error.to_string())?.to_bytes();
-            if head.status != StatusCode::OK {
-                return Err(format!(
-                    "{}: {}",
-                    head.status,
-                    String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)])
-                ));
-            }
-            return Ok(Document { body, ttl: ttl(&head.headers) });
+            url = next;
         }
         Err(format!("stopped after {MAX_REDIRECTS} redirects"))
     }
 
-    async fn call(&self, url: &Url, token: &str) -> Result<Response<Incoming>, String> {
+    async fn call(&self, url: &Url, token: &str) -> Result<Response, String> {
         if url.scheme() != "https" {
             return Err("URL scheme must be https".to_owned());
         }
@@ -94,12 +107,14 @@ impl HttpsClient {
         let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
         headers.insert(HOST, value(&format!("{url_host}{port}"))?);
         headers.insert(USER_AGENT, HeaderValue::from_static("kube-apiserver"));
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         if !token.is_empty() {
             headers.insert(AUTHORIZATION, value(&format!("Bearer {token}"))?);
         }
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let response = endpoint.send(Method::GET, &format!("{}{query}", url.path()), headers, empty_body()).await;
-        response.map_err(|status| status.message)
+        let response = response.map_err(|status| status.message)?;
+        Response::read(response, MAX_BYTES).await.map_err(|error| error.to_string())
     }
 }
 
@@ -120,6 +135,7 @@ fn ttl(headers: &HeaderMap) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auth::test_server::{TestServer, gzip_response, http_response};
 
     #[test]
     fn ttl_follows_cache_headers() {
@@ -135,10 +151,43 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn the_size_limit_applies_after_decompression() {
+        let server = TestServer::start_raw(|_, request| match request.path.as_str() {
+            "/largest" => gzip_response(&vec![b' '; MAX_BYTES]),
+            _ => gzip_response(&vec![b' '; MAX_BYTES + 1]),
+        })
+        .await;
+        let client = HttpsClient::new(&server.ca_pem).unwrap();
+
+        assert_eq!(client.get(&format!("{}/largest", server.origin)).await.unwrap().body.len(), MAX_BYTES);
+        let rejection = client.get(&server.origin).await.err().unwrap();
+        assert!(rejection.ends_with("the response is larger than 4194304 bytes"), "{rejection}");
+    }
+
+    #[tokio::test]
+    async fn an_access_token_is_redirected_only_within_its_origin() {
+        let other = TestServer::start(|_, _| (200, String::new())).await;
+        let elsewhere = format!("location: {}\r\n", other.origin);
+        let server = TestServer::start_raw(move |_, request| match request.path.as_str() {
+            "/near" => http_response(302, "location: /near/\r\n", ""),
+            "/far" => http_response(302, &elsewhere, ""),
+            _ => http_response(201, "", &request.authorization),
+        })
+        .await;
+        let client = HttpsClient::new(&format!("{}{}", server.ca_pem, other.ca_pem)).unwrap();
+
+        let document = client.get_claims(&format!("{}/near", server.origin), "secret").await.unwrap();
+        assert_eq!(document.body, b"Bearer secret");
+        let rejection = client.get_claims(&format!("{}/far", server.origin), "secret").await.err().unwrap();
+        assert!(rejection.contains("refusing to send the access token to another origin"), "{rejection}");
+        assert!(other.requests().is_empty());
+    }
+
     /// An attacker who could replace keys in transit could sign tokens for any user.
     #[tokio::test]
     async fn rejects_plain_http() {
-        let rejection = HttpsClient::new("").unwrap().get("http://127.0.0.1:1/keys", "").await.err().unwrap();
+        let rejection = HttpsClient::new("").unwrap().get("http://127.0.0.1:1/keys").await.err().unwrap();
         assert!(rejection.ends_with("URL scheme must be https"), "{rejection}");
     }
 }

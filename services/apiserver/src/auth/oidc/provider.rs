@@ -1,5 +1,6 @@
 //! OpenID Connect discovery, and verification against the issuer's keys.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +8,12 @@ use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::value::RawValue;
+use serde_json::{Number, Value};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use trireme_machinery::codec::json;
 use trireme_machinery::go::quote;
 use trireme_service::rate_limit::TokenBucket;
 
@@ -20,6 +23,7 @@ use super::jwks::{self, Key};
 use super::rules::{Claims, string_or_list};
 use crate::tokens::jwt::{self, UnverifiedToken};
 use crate::types::user::quoted_list;
+use crate::webhooks::go_json;
 
 /// The delay before retrying a failed discovery.
 const DISCOVERY_BACKOFF: Duration = Duration::from_secs(10);
@@ -115,8 +119,8 @@ impl Provider {
             #[serde(default)]
             jwks_uri: String,
         }
-        let document = self.client.get(&self.discovery_url, "").await?;
-        let discovery: DiscoveryDocument = serde_json::from_slice(&document.body)
+        let document = self.client.get(&self.discovery_url).await?;
+        let discovery: DiscoveryDocument = go_json::from_slice_ignoring_case(&document.body)
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
         if discovery.issuer != self.issuer {
             let (expected, found) = (quote(&self.issuer), quote(&discovery.issuer));
@@ -137,22 +141,20 @@ impl Provider {
             return Err(format!("oidc: id token signed with unsupported algorithm, expected {supported} got {found}"));
         }
         self.verify_signature(&unverified).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
-        let claims: Claims =
-            unverified.claims().map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
+        let claims = parse_claims(&unverified.payload).map_err(invalid_claims)?;
         requirements.check(&self.issuer, &claims, Timestamp::now().as_second())?;
         Ok(claims)
     }
 
     /// Finds the key that signed the token, and refreshes the keys if none did.
-    async fn verify_signature(&self, token: &UnverifiedToken<'_>) -> Result<(), String> {
-        let no_matching_key = || Err("failed to verify id token signature".to_owned());
+    async fn verify_signature(&self, token: &UnverifiedToken) -> Result<(), String> {
         let cached = self.keys.load_full();
         // Use stale keys too, because the issuer may be unavailable.
         if cached.verifies(token) {
             return Ok(());
         }
         if cached.expires_at.is_some_and(|expires_at| Instant::now() + EXPIRY_MARGIN <= expires_at) {
-            return no_matching_key();
+            return Err(cached.rejection(token));
         }
         let mut guard = self.refresh_lock.lock().await;
         let mut keys = self.keys.load_full();
@@ -167,14 +169,14 @@ impl Provider {
         match &keys.failure {
             _ if keys.verifies(token) => Ok(()),
             Some(reason) => Err(format!("fetching keys {reason}")),
-            None => no_matching_key(),
+            None => Err(keys.rejection(token)),
         }
     }
 
     /// Completes the fetch in progress, or else a new one.
     async fn fetch(&self, in_progress: &mut Option<Fetch>) -> Result<Keys, String> {
         let (client, jwks_url) = (self.client.clone(), self.ensure_discovered().await?.to_owned());
-        let start = || AbortOnDropHandle::new(tokio::spawn(async move { client.get(&jwks_url, "").await }));
+        let start = || AbortOnDropHandle::new(tokio::spawn(async move { client.get(&jwks_url).await }));
         let response = in_progress.get_or_insert_with(start).await.unwrap_or_else(|error| Err(error.to_string()));
         *in_progress = None;
         let fetched = response.and_then(|document| Ok((jwks::parse(&document.body)?, document)));
@@ -187,8 +189,17 @@ impl Provider {
 }
 
 impl Keys {
-    fn verifies(&self, token: &UnverifiedToken<'_>) -> bool {
+    fn verifies(&self, token: &UnverifiedToken) -> bool {
         self.keys.iter().any(|key| key.verifies(token))
+    }
+
+    /// The error for a token that none of the keys verifies.
+    fn rejection(&self, token: &UnverifiedToken) -> String {
+        let message = "failed to verify id token signature";
+        match self.keys.iter().find_map(|key| key.weakness(token)) {
+            Some(weakness) => format!("{message}: {weakness}"),
+            None => message.to_owned(),
+        }
     }
 }
 
@@ -200,8 +211,7 @@ impl TokenRequirements {
             return Err(format!("oidc: id token issued by a different provider, expected {expected} got {found}"));
         }
         let audiences = claims.get("aud").map(string_or_list).transpose();
-        let audiences = audiences.map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
-        let audiences = audiences.unwrap_or_default();
+        let audiences = audiences.map_err(invalid_claims)?.unwrap_or_default();
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
             let expected = match self.audiences.as_slice() {
                 [audience] => quote(audience),
@@ -213,13 +223,11 @@ impl TokenRequirements {
             };
             return Err(format!("oidc: expected audience {expected} got {}", quoted_list(&audiences)));
         }
-        // Some issuers write seconds with a fraction.
-        let seconds = |name: &str| Some(claims.get(name)?.as_f64()? as i64);
-        let expiry = seconds("exp").unwrap_or_default();
+        let expiry = seconds(claims, "exp")?.unwrap_or_default();
         if expiry <= now {
             return Err(format!("oidc: token is expired (Token Expiry: {})", format_time(expiry)));
         }
-        match seconds("nbf") {
+        match seconds(claims, "nbf")? {
             Some(not_before) if now + LEEWAY < not_before => {
                 let (now, not_before) = (format_time(now), format_time(not_before));
                 Err(format!("oidc: current time {now} before the nbf (not before) time: {not_before}"))
@@ -227,6 +235,30 @@ impl TokenRequirements {
             _ => Ok(()),
         }
     }
+}
+
+/// Parses claims as Go does, which accepts names that are not valid Unicode.
+fn parse_claims(payload: &[u8]) -> Result<Claims, String> {
+    let parsed = json::parse(payload).map_err(|error| error.to_string())?;
+    if parsed.too_deep {
+        return Err("exceeded max depth".to_owned());
+    }
+    go_json::from_value(parsed.value)
+}
+
+fn invalid_claims(reason: String) -> String {
+    format!("oidc: failed to unmarshal claims: {reason}")
+}
+
+/// Reads a time. Some issuers write it with a fraction, or as a string.
+fn seconds(claims: &Claims, name: &str) -> Result<Option<i64>, String> {
+    let seconds = match claims.get(name) {
+        None | Some(Value::Null) => return Ok(None),
+        Some(Value::String(text)) => text.parse::<Number>().ok().and_then(|number| number.as_f64()),
+        Some(other) => other.as_f64(),
+    };
+    let seconds = seconds.ok_or_else(|| invalid_claims(format!("{name} is not a number")))?;
+    Ok(Some(seconds as i64))
 }
 
 /// A time as Go prints it.
@@ -237,14 +269,28 @@ fn format_time(seconds: i64) -> String {
 
 /// The token's issuer claim, unverified.
 pub(super) fn issuer_of(token: &str) -> Option<String> {
-    #[derive(Deserialize)]
-    struct IssuerClaim {
-        #[serde(default)]
-        iss: String,
-    }
-    if token.split('.').count() != 3 {
-        return None;
-    }
-    let issuer = jwt::decode_unverified::<IssuerClaim>(token)?.iss;
+    let payload = jwt::unverified_payload(token)?;
+    let payload = String::from_utf8_lossy(&payload);
+
+    // Anyone can send a token, so its other claims are not parsed yet.
+    let claims: HashMap<String, &RawValue> = serde_json::from_str(&payload).ok()?;
+    let issuer: String = serde_json::from_str(claims.get("iss")?.get()).ok()?;
     Some(if issuer == GOOGLE.1 { GOOGLE.0.to_owned() } else { issuer })
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use serde_json::json;
+
+    use super::*;
+
+    /// As in kube-apiserver 1.34. Both readers of the payload must find the same issuer.
+    #[test]
+    fn claims_may_be_repeated_or_invalid_unicode() {
+        let payload = b"{\"iss\": \"a\", \"name\": \"\xe9\\ud83d\", \"iss\": \"b\"}";
+        assert_eq!(issuer_of(&format!("e30.{}.", URL_SAFE_NO_PAD.encode(payload))).as_deref(), Some("b"));
+        assert_eq!(json!(parse_claims(payload).unwrap()), json!({"iss": "b", "name": "\u{fffd}\u{fffd}"}));
+    }
 }

@@ -224,8 +224,8 @@ fn text(claim: Option<&Value>) -> Result<String, String> {
 pub(super) fn string_or_list(claim: &Value) -> Result<Vec<String>, String> {
     match claim {
         Value::Null => Ok(Vec::new()),
-        Value::Array(items) if items.iter().all(Value::is_string) => {
-            Ok(items.iter().filter_map(Value::as_str).map(str::to_owned).collect())
+        Value::Array(items) if items.iter().all(|item| item.is_string() || item.is_null()) => {
+            items.iter().map(|item| text(Some(item))).collect()
         }
         other => text(Some(other)).map(|text| vec![text]),
     }
@@ -326,6 +326,7 @@ mod tests {
             user(jwt.clone(), claims)
         };
         assert_eq!(with_claim("groups", json!(["a", "b"])).unwrap().groups, ["g:a", "g:b"]);
+        assert_eq!(with_claim("groups", json!(["a", null])).unwrap().groups, ["g:a", "g:"]);
         assert_eq!(with_claim("email_verified", json!(false)).unwrap_err(), "oidc: email not verified");
         let reason = "oidc: required claim hd value does not match. Got = b, want = a";
         assert_eq!(with_claim("hd", json!("b")).unwrap_err(), reason);

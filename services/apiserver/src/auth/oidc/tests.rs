@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Parser as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -10,6 +12,8 @@ use trireme_kinds::Registry;
 use trireme_service::tasks::Tasks;
 use trireme_testkit::poll;
 
+use super::https_client::HttpsClient;
+use super::provider::{Provider, TokenRequirements};
 use crate::auth::test_server::TestServer;
 use crate::auth::testing::Objects;
 use crate::auth::{Authenticator, build};
@@ -35,7 +39,7 @@ async fn issuer(key: &Arc<SigningKey>) -> (TestServer, Keys) {
             (200, json!({"issuer": origin, "jwks_uri": format!("{origin}/keys")}).to_string())
         }
         "/keys" => (200, json!({"keys": published.lock().clone()}).to_string()),
-        "/groups" => (200, token(&key, origin, &json!({"groups": ["far"]}))),
+        "/groups" => (200, token(&key, origin, &json!({"groups": ["far"]})) + "\n"),
         _ => (404, String::new()),
     });
     (server.await, keys)
@@ -87,7 +91,24 @@ async fn trusts_the_issuer_from_flags() {
         server.requests().iter().any(|request| request.path == "/groups" && request.authorization == "Bearer secret")
     );
 
+    // kube-apiserver 1.34 accepts each of these.
+    let sources = json!({"s": {"endpoint": format!("{url}/groups"), "access_token": null}});
+    for claims in [
+        json!({"exp": "99999999999", "nbf": "1"}),
+        json!({"exp": 99_999_999_999.5, "nbf": null}),
+        json!({"aud": [null, "kubernetes"]}),
+        json!({"_claim_names": null, "_claim_sources": null}),
+        json!({"_claim_names": {"groups": "s"}, "_claim_sources": sources}),
+    ] {
+        let user = user_of(token(&key, url, &claims)).await;
+        assert!(user.is_ok(), "{claims}: {user:?}");
+    }
+    let error = user_of(token(&key, url, &json!({"nbf": "99999999999"}))).await.unwrap_err();
+    assert!(error.contains("before the nbf (not before) time"), "{error}");
+
     for (claims, reason) in [
+        (json!({"exp": "inf"}), "oidc: failed to unmarshal claims: exp is not a number"),
+        (json!({"nbf": "soon"}), "oidc: failed to unmarshal claims: nbf is not a number"),
         (json!({"exp": 1}), "oidc: token is expired (Token Expiry: 1970-01-01 00:00:01 +0000 UTC)"),
         (json!({"aud": ["others"]}), "oidc: expected audience \"kubernetes\" got [\"others\"]"),
     ] {
@@ -110,6 +131,19 @@ async fn trusts_the_issuer_from_flags() {
         assert_eq!(user_of(token(&forger, url, &json!({"jti": id}))).await.unwrap_err(), reason);
     }
     assert!(fetches() - before <= 3 + started.elapsed().as_secs() / 10, "forged tokens caused {} fetches", fetches());
+}
+
+#[tokio::test]
+async fn a_weak_key_is_named_in_the_error() {
+    let key = new_key();
+    let (server, published) = issuer(&key).await;
+    let modulus = URL_SAFE_NO_PAD.encode([0xff_u8; 128]);
+    *published.lock() = vec![json!({"kty": "RSA", "kid": key.verifying_key().id, "n": modulus, "e": "AQAB"})];
+
+    let provider = Provider::new(&server.origin, "", HttpsClient::new(&server.ca_pem).unwrap(), None);
+    let requirements = TokenRequirements { audiences: Vec::new(), algorithms: vec!["ES256".to_owned()] };
+    let error = provider.verify(&token(&key, &server.origin, &json!({})), &requirements).await.unwrap_err();
+    assert!(error.ends_with("is RSA-1024, and at least 2048 bits are required"), "{error}");
 }
 
 /// As in go-oidc, callers share an in-flight fetch whether it succeeds or fails.
