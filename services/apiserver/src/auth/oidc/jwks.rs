@@ -1,10 +1,10 @@
 //! An issuer's JSON Web Key Set.
-//!
-//! ES512 is unsupported, because `ring` has no P-521.
 
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use base64::{Engine as _, alphabet};
 use jsonwebtoken::DecodingKey;
+use p521::ecdsa::signature::Verifier as _;
+use p521::ecdsa::{Signature, VerifyingKey};
 use serde::Deserialize;
 use serde_json::Value;
 use trireme_machinery::go::quote;
@@ -13,7 +13,8 @@ use crate::tokens::jwt::UnverifiedToken;
 use crate::webhooks::go_json;
 
 /// The supported signing algorithms.
-pub(crate) const ALGORITHMS: [&str; 8] = ["ES256", "ES384", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
+pub(crate) const ALGORITHMS: [&str; 9] =
+    ["ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
 
 /// The size of the smallest RSA key that is trusted.
 const MIN_RSA_BITS: usize = 2048;
@@ -30,6 +31,8 @@ pub(super) struct Key {
 enum PublicKey {
     /// An RSA, P-256 or P-384 key.
     Common(DecodingKey),
+    /// A key on the curve that `jsonwebtoken` and `ring` lack.
+    P521(VerifyingKey),
     /// An RSA key that verifies nothing, and is listed only to explain why.
     WeakRsa { bits: usize },
 }
@@ -80,6 +83,7 @@ impl Key {
             }
             ("EC", "P-256") => PublicKey::Common(DecodingKey::from_ec_der(&point(32)?)),
             ("EC", "P-384") => PublicKey::Common(DecodingKey::from_ec_der(&point(48)?)),
+            ("EC", "P-521") => PublicKey::P521(VerifyingKey::from_sec1_bytes(&point(66)?).ok()?),
             _ => return None,
         };
         Some(Self { id: jwk.kid, public_key: public })
@@ -92,6 +96,7 @@ impl Key {
         }
         match &self.public_key {
             PublicKey::Common(key) => token.is_signed_by(key),
+            PublicKey::P521(key) => token.algorithm == "ES512" && is_signed_by_p521(token, key),
             PublicKey::WeakRsa { .. } => false,
         }
     }
@@ -111,6 +116,11 @@ impl Key {
     fn is_candidate(&self, token: &UnverifiedToken) -> bool {
         token.key_id.is_empty() || token.key_id == self.id
     }
+}
+
+fn is_signed_by_p521(token: &UnverifiedToken, key: &VerifyingKey) -> bool {
+    let Ok(bytes) = GO_BASE64.decode(&token.signature) else { return false };
+    Signature::from_slice(&bytes).is_ok_and(|signature| key.verify(token.message.as_bytes(), &signature).is_ok())
 }
 
 #[cfg(test)]
@@ -163,6 +173,18 @@ mod tests {
 
         let keys = parse(json!({"Keys": [key]}).to_string().as_bytes()).unwrap();
         assert!(keys[0].verifies(&token("RS256", "header.claims", fixture["signatures"]["RS256"].as_str().unwrap())));
+    }
+
+    /// The signature over `header.claims` was generated with OpenSSL.
+    #[test]
+    fn es512_is_verified() {
+        let fixture: Value = serde_json::from_str(include_str!("p521.json")).unwrap();
+        let keys = parse(json!({"keys": [fixture["key"]]}).to_string().as_bytes()).unwrap();
+        let signature = fixture["signature"].as_str().unwrap();
+
+        assert!(keys[0].verifies(&token("ES512", "header.claims", signature)));
+        assert!(!keys[0].verifies(&token("ES512", "header.others", signature)));
+        assert!(!keys[0].verifies(&token("ES384", "header.claims", signature)));
     }
 
     #[test]
