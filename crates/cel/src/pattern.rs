@@ -3,12 +3,13 @@
 //! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns
 //! share one cache of a fixed size.
 
+mod go_syntax;
+
 use std::hash::RandomState;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use hashlink::LinkedHashMap;
 use regex_automata::meta::Regex;
-use regex_automata::util::syntax;
 
 use crate::error::Error;
 
@@ -78,95 +79,16 @@ pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
 }
 
 fn build(pattern: &str) -> Compiled {
+    let invalid = |reason: &str, text: &str| Error::evaluate(format!("error parsing regexp: {reason}: `{text}`"));
+    let translated = go_syntax::translate(pattern).map_err(|error| invalid(error.reason, error.text))?;
+
     let limits = Regex::config().nfa_size_limit(Some(MAX_COMPILED_SIZE)).hybrid_cache_capacity(SEARCH_CACHE_BYTES);
-    let syntax = syntax::Config::new().octal(pattern.contains(r"\0"));
-    Regex::builder().configure(limits).syntax(syntax).build(&translate(pattern)).map(Arc::new).map_err(|error| {
-        let reason = error.syntax_error().map_or_else(|| "expression too large".to_owned(), ToString::to_string);
-        let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        Error::evaluate(format!("error parsing regexp: {reason}: `{pattern}`"))
-    })
-}
-
-/// Translates a Go pattern into the regex crate's syntax. In Go, `\d` and similar classes are ASCII-only, and classes
-/// do not nest.
-fn translate(pattern: &str) -> String {
-    let mut out = String::with_capacity(pattern.len());
-    let mut in_class = false;
-    let mut characters = pattern.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            '\\' => match characters.next() {
-                Some('d') => out.push_str("[0-9]"),
-                Some('D') => out.push_str("[^0-9]"),
-                Some('s') => out.push_str(r"[\t\n\f\r ]"),
-                Some('S') => out.push_str(r"[^\t\n\f\r ]"),
-                Some('w') => out.push_str("[0-9A-Za-z_]"),
-                Some('W') => out.push_str("[^0-9A-Za-z_]"),
-                Some(boundary @ ('b' | 'B')) if !in_class => {
-                    out.push_str(r"(?-u:\");
-                    out.push(boundary);
-                    out.push(')');
-                }
-                Some(literal @ ('<' | '>')) => out.push(literal),
-                Some('Q') if !in_class => {
-                    while let Some(quoted) = characters.next() {
-                        if quoted == '\\' && characters.next_if_eq(&'E').is_some() {
-                            break;
-                        }
-                        out.push_str(&regex::escape(&quoted.to_string()));
-                    }
-                }
-                other => {
-                    out.push('\\');
-                    out.extend(other);
-                    // `\p{Greek}`, `\x{2014}`
-                    if matches!(other, Some('p' | 'P' | 'x')) {
-                        out.extend(characters.next_if_eq(&'{'));
-                    }
-                }
-            },
-            '[' if in_class && characters.peek() != Some(&':') => out.push_str(r"\["),
-            '[' if !in_class => {
-                in_class = true;
-                out.push('[');
-                out.extend(characters.next_if_eq(&'^'));
-                // A leading `]` does not close the class.
-                if characters.next_if_eq(&']').is_some() {
-                    out.push_str(r"\]");
-                }
-            }
-            '[' => {
-                // `[:alpha:]`, up to its end.
-                out.push('[');
-                for letter in characters.by_ref() {
-                    out.push(letter);
-                    if letter == ']' {
-                        break;
-                    }
-                }
-            }
-            ']' => {
-                in_class = false;
-                out.push(']');
-            }
-            '{' if !in_class && !is_repetition(characters.clone()) => out.push_str(r"\{"),
-            '&' | '~' if in_class => out.extend(['\\', character]),
-            other => out.push(other),
-        }
+    match Regex::builder().configure(limits).build(&translated) {
+        Ok(regex) => Ok(Arc::new(regex)),
+        // The translation is well formed, so the parser can object only to its depth.
+        Err(error) if error.syntax_error().is_some() => Err(invalid("expression nests too deeply", pattern)),
+        Err(_) => Err(invalid("expression too large", pattern)),
     }
-    out
-}
-
-/// Whether a repetition count follows a `{`: `3}`, `3,}`, `3,5}`. If not, Go treats the brace as a literal.
-fn is_repetition(mut rest: impl Iterator<Item = char>) -> bool {
-    let (mut digits, mut next) = (0, rest.next());
-    while next.is_some_and(|c| c.is_ascii_digit()) {
-        (digits, next) = (digits + 1, rest.next());
-    }
-    if next == Some(',') {
-        next = rest.find(|c| !c.is_ascii_digit());
-    }
-    digits > 0 && next == Some('}')
 }
 
 #[cfg(test)]
@@ -189,10 +111,64 @@ mod tests {
             (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,256}$", "größe 1", true),
             ("^a.c$", "abc", true),
             (r"^{\p{Lu}{2}}$", "{AB}", true),
+            ("^[+--]$", ",", true),
+            ("^[a-z--0]$", "/", true),
+            (r"^[\w-.]+$", "a-.", true),
+            (r"^[\d-z]$", "a", false),
+            ("^[a[:b]+$", "[:", true),
+            ("^[[:^digit:]~~]$", "~", true),
+            (r"^\101\0[\60-\71]\x41\x{00041}$", "A\x005AA", true),
+            (r"^\_\<\ $", "_< ", true),
+            ("^(?P<a>x)(?P<a>y)(?<1>z)$", "xyz", true),
+            ("^a{,2}b{01}c{1, 2}$", "a{,2}b{01}c{1, 2}", true),
+            (r"^\Qa.\E+\Q[", "a..[", true),
+            (r"^\p{^Greek}\P{^Greek}\pL\p{Lowercase_Letter}\p{Thai}\p{Any}$", "aβcdก!", true),
+            (r"^[\x{D000}-\x{DFFF}\p{Cs}]\x{D800}?$", "\u{D7FF}", true),
+            ("^(?i)a(?-i:b)c|d$", "AbC", true),
+            ("^((?i)a)b$", "AB", false),
+            ("^a(?)(?ii)*$", "aa", true),
+            ("^a+(?s)?$", "", true),
+            ("(?ms)^b.c$", "a\nb\nc\nd", true),
+            ("^a$", "a\n", false),
+            ("^((a{1000}){0}){2}$", "", true),
         ] {
             assert_eq!(compile(pattern).unwrap().is_match(text), is_match, "{pattern}");
         }
-        assert!(compile("(").unwrap_err().to_string().starts_with("error parsing regexp: "));
+        assert_eq!(compile("(?U)a+b+?").unwrap().find("abb").unwrap().range(), 0..3);
+    }
+
+    /// The messages are those of Go's `regexp.Compile`.
+    #[test]
+    fn rejects_what_go_rejects() {
+        for (pattern, reason) in [
+            ("(a", "missing closing ): `(a`"),
+            ("a)", "unexpected ): `a)`"),
+            ("x[a-", "missing closing ]: `[a-`"),
+            ("a\\", "trailing backslash at end of expression: ``"),
+            (r"\u0041", r"invalid escape sequence: `\u`"),
+            (r"(a)\1", r"invalid escape sequence: `\1`"),
+            (r"\x{110000}", r"invalid escape sequence: `\x{110000`"),
+            (r"[\b]", r"invalid escape sequence: `\b`"),
+            (r"[a-\d]", r"invalid escape sequence: `\d`"),
+            ("[a--]", "invalid character class range: `a--`"),
+            ("[[:foo:]]", "invalid character class range: `[:foo:]`"),
+            (r"\p{Alphabetic}", r"invalid character class range: `\p{Alphabetic}`"),
+            (r"\p{IsLatin}", r"invalid character class range: `\p{IsLatin}`"),
+            (r"\p{Grek}", r"invalid character class range: `\p{Grek}`"),
+            (r"\p{sc=Greek}", r"invalid character class range: `\p{sc=Greek}`"),
+            ("a**", "invalid nested repetition operator: `**`"),
+            ("a{2}+", "invalid nested repetition operator: `{2}+`"),
+            ("a|*", "missing argument to repetition operator: `*`"),
+            ("a{1001}", "invalid repeat count: `{1001}`"),
+            ("a{2,1}", "invalid repeat count: `{2,1}`"),
+            ("(a{1,63}b){1,16}", "invalid repeat count: `{1,16}`"),
+            ("(?x)a", "invalid or unsupported Perl syntax: `(?x`"),
+            ("(?i-)", "invalid or unsupported Perl syntax: `(?i-)`"),
+            ("(?!a)", "invalid or unsupported Perl syntax: `(?!`"),
+            ("(?P<a.b>c)", "invalid named capture: `(?P<a.b>`"),
+        ] {
+            assert_eq!(compile(pattern).unwrap_err().to_string(), format!("error parsing regexp: {reason}"));
+        }
     }
 
     /// The message is Go's, although Go's limit is higher.
