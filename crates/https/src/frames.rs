@@ -21,7 +21,7 @@ const HEADER_FRAME_TYPES: [u8; 3] = [1, 5, 9];
 /// The flag that ends a header block.
 const END_HEADERS: u8 = 4;
 /// The length of the preface that precedes a client's first frame.
-const PREFACE_LEN: usize = 24;
+pub(crate) const PREFACE_LEN: usize = 24;
 /// The maximum size of a request's header frames, like Go's `MaxHeaderBytes` in kube-apiserver.
 const MAX_HEADER_BLOCK: usize = 1 << 20;
 

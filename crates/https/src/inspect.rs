@@ -1,60 +1,45 @@
-//! Inspects the head of a connection's first request before actix reads it.
-//!
-//! Later requests pass unchanged. Clients open a new connection for each SPDY upgrade.
+//! Inspects a connection's input before actix reads it, and holds back a request's head until it is complete.
 
-use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use actix_web::dev::Extensions;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::frames::{FrameWriter, GoawayHandle, HeaderLimit};
+use crate::heads::HeadRewriter;
+use crate::targets::TargetRewriter;
 
-/// The read size while waiting for the request head.
-const CHUNK_BYTES: usize = 4 << 10;
-/// A longer head is not inspected.
-const MAX_HEAD_BYTES: usize = 64 << 10;
-/// The replacement header, which actix accepts.
-const WEBSOCKET_UPGRADE: &[u8] = b"Upgrade: websocket\r\n";
-
-/// Whether a connection's first request was a SPDY upgrade. It is shared, because the connection's data is created
-/// before the head arrives.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SpdyFlag(Rc<Cell<bool>>);
-
-/// A connection whose first request head is inspected.
-#[derive(Debug)]
+/// A connection whose request heads are rewritten.
 pub(crate) struct InspectedStream<S> {
     stream: S,
-    spdy: SpdyFlag,
+    inspector: Inspector,
     /// Bytes that were read but not passed on yet.
     buffer: BytesMut,
-    /// Whether the head is still incomplete.
-    inspecting: bool,
+    /// The number of bytes at the start of the buffer that are ready to be passed on.
+    ready: usize,
+    /// Whether the client's input has ended.
+    has_ended: bool,
     /// Tracks the written frames, if enabled.
     frames: Option<FrameWriter>,
-    /// Tracks the frames that are read, for HTTP/2.
-    header_limit: Option<HeaderLimit>,
 }
 
-// === impl SpdyFlag ===
-
-impl SpdyFlag {
-    pub(crate) fn requested(&self) -> bool {
-        self.0.get()
-    }
+enum Inspector {
+    Http1(HeadRewriter),
+    Http2(HeaderLimit, TargetRewriter),
 }
-
-// === impl InspectedStream ===
 
 impl<S> InspectedStream<S> {
-    /// Inspects the first head if `inspecting`, for HTTP/1.1. `frames` tracks the output.
-    pub(crate) fn new(stream: S, inspecting: bool, frames: Option<FrameWriter>) -> Self {
-        let header_limit = (!inspecting).then(HeaderLimit::new);
-        Self { stream, spdy: SpdyFlag::default(), buffer: BytesMut::new(), inspecting, frames, header_limit }
+    /// `frames` tracks the output.
+    pub(crate) fn new(stream: S, is_http2: bool, frames: Option<FrameWriter>) -> Self {
+        let inspector = if is_http2 {
+            Inspector::Http2(HeaderLimit::new(), TargetRewriter::new())
+        } else {
+            Inspector::Http1(HeadRewriter::new())
+        };
+        Self { stream, inspector, buffer: BytesMut::new(), ready: 0, has_ended: false, frames }
     }
 
     /// The handle that makes the client reconnect.
@@ -67,46 +52,53 @@ impl<S> InspectedStream<S> {
         &self.stream
     }
 
-    /// Whether the first head requested SPDY, once it has arrived.
-    pub(crate) fn spdy(&self) -> SpdyFlag {
-        self.spdy.clone()
+    /// Adds the handle through which a request gets back what was taken out of its head.
+    pub(crate) fn share_with(&self, data: &mut Extensions) {
+        match &self.inspector {
+            Inspector::Http1(heads) => _ = data.insert(heads.withheld.clone()),
+            Inspector::Http2(_, targets) => _ = data.insert(targets.targets.clone()),
+        }
     }
 
-    /// Buffers the bytes read while the head is incomplete.
-    fn inspect(&mut self, read: &[u8]) {
-        // The empty line may have come in two parts.
-        let scanned = self.buffer.len().saturating_sub(2);
-        self.buffer.extend_from_slice(read);
-        let end = find_head_end(&self.buffer[scanned..]);
-        if let Some(end) = end {
-            self.spdy.0.set(rewrite_spdy_upgrade(&mut self.buffer, scanned + end));
+    /// Rewrites the start of the buffer, and returns the number of bytes that can now be passed on.
+    fn inspect(&mut self) -> io::Result<usize> {
+        match &mut self.inspector {
+            Inspector::Http1(heads) => Ok(heads.rewrite(&mut self.buffer)),
+            Inspector::Http2(limit, targets) => {
+                let ready = targets.rewrite(&mut self.buffer);
+                limit.check(&self.buffer[..ready])?;
+                Ok(ready)
+            }
         }
-        self.inspecting = end.is_none() && !read.is_empty() && self.buffer.len() < MAX_HEAD_BYTES;
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for InspectedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if let Some(limit) = &mut this.header_limit {
-            let before = buf.filled().len();
-            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            return Poll::Ready(limit.check(&buf.filled()[before..]));
-        }
-        while this.inspecting {
-            let mut chunk = [0; CHUNK_BYTES];
-            let mut read = ReadBuf::new(&mut chunk);
-            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            this.inspect(read.filled());
-        }
-        if this.buffer.is_empty() {
+        if this.buffer.is_empty() && matches!(&this.inspector, Inspector::Http1(heads) if heads.is_finished()) {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
         }
-        let len = this.buffer.len().min(buf.remaining());
+
+        if this.ready == 0 {
+            this.ready = this.inspect()?;
+        }
+        while this.ready == 0 && !this.has_ended && buf.remaining() > 0 {
+            // The caller's buffer is only borrowed for the read.
+            let before = buf.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            this.has_ended = buf.filled().len() == before;
+            this.buffer.extend_from_slice(&buf.filled()[before..]);
+            buf.set_filled(before);
+            this.ready = this.inspect()?;
+        }
+
+        let len = this.ready.min(buf.remaining());
         buf.put_slice(&this.buffer[..len]);
         this.buffer.advance(len);
+        this.ready -= len;
         if this.buffer.is_empty() {
-            // Free the buffer, since most connections are long-lived and no longer need it.
+            // Free the buffer, since most connections are long-lived and idle.
             this.buffer = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -147,47 +139,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for InspectedStream<S> {
     }
 }
 
-/// Where the first empty line ends. Some clients write no carriage returns.
-fn find_head_end(text: &[u8]) -> Option<usize> {
-    (0..text.len()).find_map(|at| match &text[at..] {
-        [b'\n', b'\n', ..] => Some(at + 2),
-        [b'\n', b'\r', b'\n', ..] => Some(at + 3),
-        _ => None,
-    })
-}
-
-/// Replaces a SPDY upgrade in the head (up to `end`) with WebSocket. Returns whether it did.
-fn rewrite_spdy_upgrade(buffer: &mut BytesMut, end: usize) -> bool {
-    let mut next = 0;
-    let line = buffer[..end].split_inclusive(|byte| *byte == b'\n').find_map(|line| {
-        let start = next;
-        next += line.len();
-        requests_spdy(line).then_some(start..next)
-    });
-    let Some(line) = line else { return false };
-    let rest = buffer.split_off(line.end);
-    buffer.truncate(line.start);
-    buffer.extend_from_slice(WEBSOCKET_UPGRADE);
-    buffer.extend_from_slice(&rest);
-    true
-}
-
-fn requests_spdy(line: &[u8]) -> bool {
-    let Some(colon) = line.iter().position(|byte| *byte == b':') else { return false };
-    let (name, value) = (&line[..colon], &line[colon + 1..]);
-    name.eq_ignore_ascii_case(b"upgrade") && value.trim_ascii().eq_ignore_ascii_case(b"spdy/3.1")
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
 
-    /// Feeds these parts to a connection one by one. Returns what is read, and whether it requested SPDY.
+    /// Feeds these parts to an HTTP/1.1 connection one by one. Returns what is read, and whether it requested SPDY.
     async fn read_inspected(parts: &[&str]) -> (String, bool) {
         let (mut client, server) = duplex(1 << 20);
-        let mut inspected = InspectedStream::new(server, true, None);
+        let mut inspected = InspectedStream::new(server, false, None);
         let (mut output, mut chunk) = (Vec::new(), [0; 7]);
         for part in parts {
             client.write_all(part.as_bytes()).await.unwrap();
@@ -201,7 +162,8 @@ mod tests {
         }
         drop(client);
         inspected.read_to_end(&mut output).await.unwrap();
-        (String::from_utf8(output).unwrap(), inspected.spdy().requested())
+        let is_spdy = matches!(&inspected.inspector, Inspector::Http1(heads) if heads.withheld.is_spdy());
+        (String::from_utf8(output).unwrap(), is_spdy)
     }
 
     #[tokio::test]
@@ -218,21 +180,38 @@ mod tests {
                 &["POST /exec HTTP/1.1\r\nupgrade:spdy/3.1\r\nHost: a\r", "\n\r", "\n\u{1}first", " frame"],
                 "POST /exec HTTP/1.1\r\nUpgrade: websocket\r\nHost: a\r\n\r\n\u{1}first frame",
             ),
+            // A proxy may reuse a connection for an upgrade.
+            (
+                &["GET / HTTP/1.1\r\n\r\n", "POST /exec HTTP/1.1\r\nUpgrade: SPDY/3.1\r\n\r\n"],
+                "GET / HTTP/1.1\r\n\r\nPOST /exec HTTP/1.1\r\nUpgrade: websocket\r\n\r\n",
+            ),
         ] {
             assert_eq!(read_inspected(input).await, (expected.to_owned(), true));
         }
     }
 
     #[tokio::test]
+    async fn only_targets_are_escaped() {
+        let request = |target: &str| format!("POST {target} HTTP/1.1\r\nX: <\r\ncontent-length: 5\r\n\r\n<>\r\n\"\r\n");
+        let input = request("/<a>?b=\"c\"#").repeat(2);
+        let expected = request("/%3Ca%3E?b=%22c%22%23").repeat(2);
+
+        for at in 0..input.len() {
+            let (first, second) = input.split_at(at);
+            assert_eq!(read_inspected(&[first, second]).await, (expected.clone(), false), "split at {at}");
+        }
+    }
+
+    #[tokio::test]
     async fn other_requests_pass_unchanged() {
-        let long = format!("GET / HTTP/1.1\r\nX: {}\r\nUpgrade: SPDY/3.1\r\n\r\n", "x".repeat(MAX_HEAD_BYTES));
+        let long = format!("GET / HTTP/1.1\r\nX: {}\r\nUpgrade: SPDY/3.1\r\n\r\n", "x".repeat(512 << 10));
         for parts in [
-            // Only the first head is inspected.
+            // Nothing is inspected after an upgrade or a chunked body.
             &["GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n", "GET / HTTP/1.1\r\nUpgrade: SPDY/3.1\r\n\r\n"][..],
             &["POST / HTTP/1.1\r\nContent-Length: 20\r\n\r\nUpgrade: SPDY/3.1\r\n\r\n"],
             &["GET / HTTP/1.1\r\nX: Upgrade: SPDY/3.1\r\n\r\n"],
-            &["GET / HTTP/1.0\n\n", "more"],
-            &["no head"],
+            &["POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n<\n\n\r\n0\r\n\r\n"],
+            &["GET / HTTP/1.0\n\n"],
             &[long.as_str()],
             &[],
         ] {
@@ -243,7 +222,7 @@ mod tests {
     #[tokio::test]
     async fn head_without_carriage_returns_is_not_delayed() {
         let (mut client, server) = duplex(64);
-        let mut inspected = InspectedStream::new(server, true, None);
+        let mut inspected = InspectedStream::new(server, false, None);
         client.write_all(b"GET / HTTP/1.0\n\n").await.unwrap();
         let mut read = [0; 16];
         // The client waits for its response, and does not close.

@@ -1,4 +1,4 @@
-//! An HTTPS server like actix-web's `HttpServer`, which also inspects each connection's first request.
+//! An HTTPS server like actix-web's `HttpServer`, which also inspects the head of each request.
 
 use std::fmt;
 use std::io;
@@ -22,9 +22,11 @@ use rustls::ServerConfig;
 use crate::backlog::Backlog;
 use crate::frames::FrameWriter;
 use crate::head_timeout::{HeadTimeout, Requests, TrackedBody};
+use crate::heads::Withheld;
 use crate::inspect::InspectedStream;
 use crate::linger::Linger;
 use crate::streams::TrackedStreams;
+use crate::targets::Targets;
 
 /// A connection after its TLS handshake.
 type AcceptedStream = InspectedStream<HeadTimeout<TrackedStreams<Linger<TlsStream<TcpStream>>>>>;
@@ -82,6 +84,13 @@ where
             error.error_response()
         });
         let app = apply_fn_factory(app, |mut request: Request, app: &_| {
+            if let Some(withheld) = request.conn_data::<Withheld>().cloned() {
+                withheld.restore(&mut request);
+            }
+            if let Some(targets) = request.conn_data::<Targets>().cloned() {
+                targets.restore(&mut request);
+            }
+
             if request.upgrade()
                 && let Some(backlog) = request.conn_data::<Backlog>().cloned()
             {
@@ -125,7 +134,7 @@ fn serve_boxed(
             .client_request_timeout(settings.head)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)
             .on_connect_ext(move |io: &AcceptedStream, data: &mut Extensions| {
-                data.insert(io.spdy());
+                io.share_with(data);
                 if let Some(goaway_handle) = io.goaway_handle() {
                     data.insert(goaway_handle);
                 }
@@ -164,5 +173,5 @@ fn wrap_connection(
     let head = if http2 { Duration::ZERO } else { settings.head };
     let io = TrackedStreams::new(Linger::new(io), http2, async move { shutdown.notified().await });
     let io = HeadTimeout::new(io, head, settings.keep_alive);
-    (InspectedStream::new(io, !http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
+    (InspectedStream::new(io, http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
 }

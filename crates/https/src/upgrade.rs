@@ -24,7 +24,7 @@ use trireme_service::rate_limit::TokenBucket;
 use trireme_service::tasks;
 
 use crate::backlog::DELIVERY_TIMEOUT;
-use crate::inspect::SpdyFlag;
+use crate::heads::Withheld;
 
 /// The header with which the ends of a SPDY connection negotiate the stream protocol.
 pub const PROTOCOL_VERSION: &str = "x-stream-protocol-version";
@@ -129,7 +129,7 @@ impl Upgrade {
         {
             return None;
         }
-        let spdy = http.conn_data::<SpdyFlag>().is_some_and(SpdyFlag::requested);
+        let spdy = http.conn_data::<Withheld>().is_some_and(Withheld::is_spdy);
         Some(if spdy { Self::Spdy } else { Self::WebSocket })
     }
 

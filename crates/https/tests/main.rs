@@ -33,6 +33,10 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
         None if http.path() == "/" => std::future::pending().await,
         None if http.path() == "/echo" => HttpResponse::Ok().streaming(body),
+        None if http.path() == "/target" => {
+            let groups = Vec::from_iter(http.headers().get_all("group").map(|value| value.to_str().unwrap()));
+            HttpResponse::Ok().body(format!("{} {groups:?} end", http.query_string()))
+        }
         None => {
             let port = http.conn_data::<Port>().map_or(0, |port| port.0);
             HttpResponse::Ok().body(format!("{} {} {port}", http.method(), http.path()))
@@ -157,6 +161,56 @@ fn serves_sequential_requests_on_one_connection() {
             client.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
             let response = read_until(&mut client, &format!("GET {path} {client_port}")).await;
             assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        }
+    });
+}
+
+#[test]
+fn accepts_unescaped_targets_and_hundreds_of_headers() {
+    with_server(async |port| {
+        let mut client = connect(port).await;
+        let groups = Vec::from_iter((0..500).map(|number| number.to_string()));
+        let headers = String::from_iter(groups.iter().flat_map(|group| ["Group: ", group.as_str(), "\r\n"]));
+
+        // The headers belong to the second of these requests, although all three arrive together.
+        let plain = "GET /target HTTP/1.1\r\nHost: a\r\n\r\n";
+        let large = format!("POST /target?a>\"é HTTP/1.1\r\n{headers}Host: a\r\nContent-Length: 0\r\n\r\n");
+        client.write_all([plain, large.as_str(), plain].concat().as_bytes()).await.unwrap();
+
+        for expected in [" [] end".to_owned(), format!("a%3E%22%C3%A9 {groups:?} end"), " [] end".to_owned()] {
+            read_until(&mut client, "\r\n\r\n").await;
+            assert_eq!(read_until(&mut client, " end").await, expected);
+        }
+    });
+}
+
+#[test]
+fn http2_accepts_unescaped_targets() {
+    /// `/target?labelSelector=a>1` in the Huffman code, as a new entry of the table. Go's client sends it like this.
+    const INDEXED: &[u8] = b"\x45\x93\x61\x23\xb2\x62\xa7\xfc\xa0\x71\x96\x8d\xc5\xa0\xa4\x49\xec\x80\x7f\xf6\x1f";
+    /// A reference to that entry.
+    const REPEATED: &[u8] = b"\xbe";
+    const PLAIN: &[u8] = b"\x04\x0b/target?a<1";
+
+    with_server(async |port| {
+        let mut client = connect_with(port, "h2").await;
+        client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+
+        for (stream, path, expected) in
+            [(1, INDEXED, "labelSelector=a%3E1"), (3, PLAIN, "a%3C1"), (5, REPEATED, "labelSelector=a%3E1")]
+        {
+            let block = [&b"\x82\x87\x01\x01a"[..], path].concat();
+            let frame = [&[0, 0, block.len() as u8, 1, 5, 0, 0, 0, stream][..], &block[..]].concat();
+            for part in frame.chunks(4) {
+                client.write_all(part).await.unwrap();
+                client.flush().await.unwrap();
+            }
+
+            let mut received = Vec::new();
+            while !received.ends_with(b" [] end") {
+                received.push(client.read_u8().await.unwrap());
+            }
+            assert!(received.ends_with(format!("{expected} [] end").as_bytes()), "{received:?}");
         }
     });
 }
