@@ -1,6 +1,7 @@
 //! A single probe attempt.
 
 use super::http::{self, Target};
+use super::request::authority;
 use crate::cri::Cri;
 use crate::error::Error;
 use crate::model::expand::expand;
@@ -8,6 +9,14 @@ use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+use tonic::transport::{Channel, Endpoint};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+
+/// The first delay of gRPC's connection backoff.
+const GRPC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a probe did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,9 +45,10 @@ impl Check {
     pub fn from_probe(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
         let errored = |error: Error| Failure::Errored(error.to_string());
         if let Some(exec) = &probe.exec {
+            // As upstream, a variable whose value comes from elsewhere expands to nothing.
             let env_value = |name: &str| {
                 let mut matching = container.env.iter().flatten().filter(|variable| variable.name == name);
-                matching.next_back().and_then(|variable| variable.value.clone())
+                matching.next_back().map(|variable| variable.value.clone().unwrap_or_default())
             };
             return Ok(Self::Exec(exec.command.iter().flatten().map(|arg| expand(arg, env_value)).collect()));
         }
@@ -110,7 +120,7 @@ async fn tcp(host: &str, port: u16, timeout: Duration) -> Result<(), Failure> {
 
 /// Connects, and formats errors like Go's dialer, since users know those messages.
 pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, String> {
-    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let address = authority(host, port);
     match tokio::time::timeout(timeout, TcpStream::connect((host, port))).await {
         Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
         Ok(Ok(stream)) => Ok(stream),
@@ -124,34 +134,71 @@ pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<
 }
 
 async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result<(), Failure> {
-    use tonic_health::pb::health_check_response::ServingStatus;
-    use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
-    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let call = async {
-        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Failure::Errored(error.to_string()))?;
-        let channel = endpoint.connect_lazy();
-        let request = HealthCheckRequest { service: service.to_owned() };
-        let response = HealthClient::new(channel).check(request).await.map_err(|status| {
-            Failure::Failed(match status.code() {
-                tonic::Code::Unimplemented => {
-                    format!(
-                        "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}",
-                        status.message()
-                    )
-                }
-                _ => format!("error: health rpc probe failed: {status}"),
-            })
-        })?;
-        match response.into_inner().status() {
-            ServingStatus::Serving => Ok(()),
-            other => Err(Failure::Failed(format!("service unhealthy (responded with \"{}\")", other.as_str_name()))),
+    let address = authority(host, port);
+    let deadline = Instant::now() + timeout;
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .and_then(|endpoint| endpoint.user_agent(http::PROBE_USER_AGENT))
+        .map_err(|error| Failure::Errored(error.to_string()))?;
+
+    let Ok(channel) = timeout_at(deadline, connect_grpc(&endpoint)).await else {
+        let reason = format!("failed to connect service \"{address}\" within {timeout:?}: context deadline exceeded");
+        return Err(Failure::Failed(format!("timeout: {reason}")));
+    };
+
+    let mut client = HealthClient::new(channel);
+    let Ok(response) = timeout_at(deadline, client.check(HealthCheckRequest { service: service.to_owned() })).await
+    else {
+        return Err(Failure::Failed(format!("timeout: health rpc did not complete within {timeout:?}")));
+    };
+
+    let message = match response.map(|response| response.into_inner().status()) {
+        Ok(ServingStatus::Serving) => return Ok(()),
+        Ok(other) => format!("service unhealthy (responded with \"{}\")", other.as_str_name()),
+        Err(status) if status.code() == tonic::Code::Unimplemented => format!(
+            "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}",
+            status.message()
+        ),
+        Err(status) => format!("error: health rpc probe failed: {status}"),
+    };
+    Err(Failure::Failed(message))
+}
+
+/// Retries until it has connected, as upstream does for the whole timeout of a probe.
+async fn connect_grpc(endpoint: &Endpoint) -> Channel {
+    loop {
+        if let Ok(channel) = endpoint.connect().await {
+            return channel;
         }
-    };
-    let timed_out = || {
-        Failure::Failed(format!(
-            "timeout: failed to connect service \"{address}\" within {timeout:?}: context deadline exceeded"
-        ))
-    };
-    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(timed_out()))
+        tokio::time::sleep(GRPC_RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    /// As in upstream's `ExpandContainerCommandOnlyStatic`.
+    #[test]
+    fn a_variable_without_a_literal_value_expands_to_nothing() {
+        let from_field = json!({"name": "C", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}});
+        let env = json!([{"name": "A", "value": "a"}, {"name": "B"}, from_field]);
+        let container: Container = from_value(json!({"name": "c", "env": env})).unwrap();
+        let probe: Probe = from_value(json!({"exec": {"command": ["$(A)|$(B)|$(C)|$(D)"]}})).unwrap();
+
+        let check = Check::from_probe(&probe, &container, "").unwrap();
+        assert!(matches!(&check, Check::Exec(command) if command == &["a|||$(D)"]), "{check:?}");
+    }
+
+    #[tokio::test]
+    async fn a_grpc_probe_tries_to_connect_until_its_timeout() {
+        // The socket is bound but does not listen.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let port = socket.local_addr().unwrap().port();
+
+        let failure = grpc("127.0.0.1", port, "", Duration::from_millis(100)).await.unwrap_err();
+        let reason = format!("failed to connect service \"127.0.0.1:{port}\" within 100ms: context deadline exceeded");
+        assert_eq!(failure, Failure::Failed(format!("timeout: {reason}")));
+    }
 }

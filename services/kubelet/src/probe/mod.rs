@@ -4,7 +4,9 @@
 //! The Pod's worker starts and stops the tasks after every sync, and owns the [`Results`].
 
 mod check;
+mod exchange;
 pub mod http;
+mod request;
 mod tls;
 mod watcher;
 

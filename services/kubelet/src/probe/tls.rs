@@ -14,9 +14,13 @@ use tokio_rustls::rustls::{DigitallySignedStruct, Error, InvalidMessage, Signatu
 /// The error when the server does not speak TLS, as Go's client reports it.
 pub(super) const PLAIN_HTTP_ERROR: &str = "http: server gave HTTP response to HTTPS client";
 
-pub(super) async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
+pub(super) async fn handshake(
+    host: &str,
+    stream: TcpStream,
+    protocols: &[&str],
+) -> Result<TlsStream<TcpStream>, String> {
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let config = trireme_service::tls::client_config_with(Arc::new(NoVerification), None, &[]);
+    let config = trireme_service::tls::client_config_with(Arc::new(NoVerification), None, protocols);
     let connector = TlsConnector::from(config.map_err(|error| error.to_string())?);
     connector.connect(name, stream).await.map_err(|error| {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -76,28 +80,39 @@ impl ServerCertVerifier for NoVerification {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
+pub(super) mod testing {
     use rustls_pki_types::PrivateKeyDer;
+    use std::sync::Arc;
     use tokio_rustls::TlsAcceptor;
     use tokio_rustls::rustls::ServerConfig;
     use tokio_rustls::rustls::crypto::ring;
     use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-    #[tokio::test]
-    async fn a_certificate_that_rustls_cannot_parse_is_accepted() {
+    /// A server for these protocols, with a certificate that rustls cannot parse.
+    pub(crate) fn acceptor(protocols: &[&str]) -> TlsAcceptor {
         let key = PrivateKeyDer::Pkcs8(rcgen::KeyPair::generate().unwrap().serialize_der().into());
         let identity =
             CertifiedKey::new(vec![b"not X.509 v3".to_vec().into()], ring::sign::any_supported_type(&key).unwrap());
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        TlsAcceptor::from(Arc::new(config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_certificate_that_rustls_cannot_parse_is_accepted() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let server = TlsAcceptor::from(Arc::new(config)).accept(listener.accept().await.unwrap().0);
-        let (client, _server) = tokio::join!(handshake("127.0.0.1", stream), server);
+        let server = testing::acceptor(&[]).accept(listener.accept().await.unwrap().0);
+        let (client, _server) = tokio::join!(handshake("127.0.0.1", stream, &[]), server);
         client.unwrap();
     }
 }
