@@ -9,7 +9,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{KeyPair, SigningKey as _};
 use time::OffsetDateTime;
 use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certificate};
+use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certificate, X509Error};
+use x509_parser::public_key::PublicKey;
 use yasna::models::{GeneralizedTime, ObjectIdentifier, UTCTime};
 use yasna::{DERWriter, Tag};
 
@@ -18,6 +19,8 @@ use crate::{Ca, Error, Usage};
 
 /// Certificates with a shorter lifetime get their full lifetime from now; backdating does not shorten it.
 const SHORT_VALIDITY: Duration = Duration::from_secs(8 * 3600);
+/// The size of the shortest RSA key that can be used.
+const MIN_RSA_BYTES: usize = 2048 / 8;
 
 /// A request whose signature has been verified.
 #[derive(Debug, Clone)]
@@ -75,7 +78,7 @@ impl Request {
             return Err(request_error("PEM block type must be CERTIFICATE REQUEST"));
         }
         let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(request_error)?;
-        request.verify_signature().map_err(request_error)?;
+        verify_signature(&request)?;
         let info = &request.certification_request_info;
         let read =
             |attributes| attribute_strings(attributes).ok_or_else(|| request_error("failed to decode the subject"));
@@ -112,6 +115,49 @@ impl Request {
         });
         Ok(Self { subject, ..self })
     }
+}
+
+/// Checks that a request is signed with its own key.
+fn verify_signature(request: &X509CertificationRequest<'_>) -> Result<(), Error> {
+    match (request.verify_signature(), request.certification_request_info.subject_pki.parsed()) {
+        (Ok(()), _) => Ok(()),
+        (Err(X509Error::SignatureUnsupportedAlgorithm), _) => verify_with_tls_algorithms(request),
+        (Err(_), Ok(PublicKey::RSA(key))) if key.modulus.len() < MIN_RSA_BYTES => {
+            Err(request_error("RSA keys of less than 2048 bits are not supported"))
+        }
+        (Err(error), _) => Err(request_error(error)),
+    }
+}
+
+/// Verifies the ECDSA signatures that ring lacks, such as those of P-521 keys.
+fn verify_with_tls_algorithms(request: &X509CertificationRequest<'_>) -> Result<(), Error> {
+    let info = &request.certification_request_info;
+    let key_algorithm = yasna::parse_der(info.subject_pki.raw, |reader| {
+        reader.read_sequence(|reader| {
+            let algorithm = reader.next().read_tagged_der()?;
+            reader.next().read_der()?;
+            Ok(algorithm)
+        })
+    });
+    let key_algorithm = key_algorithm.map_err(request_error)?;
+    let signature_oid = &request.signature_algorithm.algorithm;
+
+    let supported = trireme_service::tls::provider().signature_verification_algorithms.all;
+    let algorithm = supported.iter().find(|algorithm| {
+        // The identifier of an ECDSA signature is only an OID, after two bytes for its tag and length.
+        algorithm.public_key_alg_id().as_ref() == key_algorithm.value()
+            && algorithm.signature_alg_id().get(2..) == Some(signature_oid.as_bytes())
+    });
+    let Some(algorithm) = algorithm else {
+        return Err(request_error(format!(
+            "the key type or the signature algorithm ({signature_oid}) is not supported; use RSA, P-256, P-384 or \
+             P-521 with SHA-256, SHA-384 or SHA-512, or Ed25519"
+        )));
+    };
+
+    algorithm
+        .verify_signature(&info.subject_pki.subject_public_key.data, info.raw, &request.signature_value.data)
+        .map_err(|_| request_error(X509Error::SignatureVerificationError))
 }
 
 impl Name {
@@ -382,14 +428,32 @@ GQ==
     }
 
     #[test]
-    fn rejects_a_forged_request() {
-        let (_, block) = x509_parser::pem::parse_x509_pem(REQUEST.as_bytes()).unwrap();
-        let at = block.contents.windows(4).position(|bytes| bytes == b"jane").unwrap();
-        let mut forged = block.contents;
-        forged[at..at + 4].copy_from_slice(b"root");
-        let text = encode_pem(&forged);
-        assert!(Request::parse(text.as_bytes()).unwrap_err().to_string().ends_with("must be CERTIFICATE REQUEST"));
-        let text = text.replace(" CERTIFICATE-", " CERTIFICATE REQUEST-");
-        assert!(Request::parse(text.as_bytes()).is_err());
+    fn accepts_each_curve_and_rejects_a_forged_request() {
+        for pem in [REQUEST, include_str!("../testdata/p521.csr"), include_str!("../testdata/p256-sha512.csr")] {
+            assert_eq!(Request::parse(pem.as_bytes()).unwrap().common_name, "jane");
+
+            let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
+            let at = block.contents.windows(4).position(|bytes| bytes == b"jane").unwrap();
+            let mut forged = block.contents;
+            forged[at..at + 4].copy_from_slice(b"root");
+            let text = encode_pem(&forged);
+            assert!(Request::parse(text.as_bytes()).unwrap_err().to_string().ends_with("must be CERTIFICATE REQUEST"));
+            let text = text.replace(" CERTIFICATE-", " CERTIFICATE REQUEST-");
+            assert!(Request::parse(text.as_bytes()).is_err());
+        }
+    }
+
+    #[test]
+    fn names_an_unsupported_key() {
+        for (pem, reason) in [
+            (include_str!("../testdata/rsa1024.csr"), "RSA keys of less than 2048 bits are not supported"),
+            (
+                include_str!("../testdata/secp256k1.csr"),
+                "the key type or the signature algorithm (1.2.840.10045.4.3.2)",
+            ),
+        ] {
+            let error = Request::parse(pem.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
     }
 }

@@ -64,11 +64,16 @@ impl CsrSigner {
         signer: Signer,
         request: &CertificateSigningRequest,
     ) -> Result<CertificateSigningRequest, trireme_pki::Error> {
-        let (spec, mut requested) = (&request.spec, Request::parse(&request.spec.request.0)?);
+        let spec = &request.spec;
         let usages = spec.usages.as_deref().unwrap_or_default();
-        if let Some(message) = signer.violation(&requested, usages) {
-            return Ok(with_condition(request, FAILED, "SignerValidationFailure", message, self.clock.now_seconds()));
-        }
+        let mut requested = match validate(signer, &spec.request.0, usages) {
+            Ok(requested) => requested,
+            Err(message) => {
+                let now = self.clock.now_seconds();
+                return Ok(with_condition(request, FAILED, "SignerValidationFailure", message, now));
+            }
+        };
+
         // The API server revokes it together with the node's own.
         if let Some(node) = spec.username.as_deref().filter(|user| user.starts_with("system:node:"))
             && node_requests::is_for_agent(&requested)
@@ -91,6 +96,15 @@ impl CsrSigner {
     }
 }
 
+/// Parses a request, or returns the reason why this signer will never sign it.
+fn validate(signer: Signer, pem: &[u8], usages: &[String]) -> Result<Request, String> {
+    let request = Request::parse(pem).map_err(|error| error.to_string())?;
+    match signer.violation(&request, usages) {
+        Some(violation) => Err(violation),
+        None => Ok(request),
+    }
+}
+
 /// The validity for a request of this many seconds.
 fn validity(requested: Option<i32>, max_duration: Duration) -> Duration {
     let requested = requested.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
@@ -100,6 +114,13 @@ fn validity(requested: Option<i32>, max_duration: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The API server accepts some requests that cannot be verified, and a retry would not help.
+    #[test]
+    fn an_unreadable_request_is_a_violation() {
+        let reason = validate(Signer::Client, b"no PEM", &["client auth".to_owned()]).unwrap_err();
+        assert!(reason.starts_with("certificate signing request: "), "{reason}");
+    }
 
     #[test]
     fn the_requested_validity_is_clamped() {
