@@ -1,70 +1,151 @@
 //! Converts an extension API server's resources to entries of aggregated discovery.
+//!
+//! Its documents are decoded and encoded again. A field of the wrong type would otherwise make the merged document
+//! unreadable for every client.
 
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-/// Finds a version's entry in an aggregated discovery document.
-pub(crate) fn find(list: &Value, group: &str, version: &str) -> Value {
-    let groups = list["items"].as_array().into_iter().flatten();
-    let mut versions = groups
-        .filter(|item| item["metadata"]["name"].as_str().unwrap_or_default() == group)
-        .flat_map(|item| item["versions"].as_array().into_iter().flatten());
-    let mut entry = versions.find(|item| item["version"] == version).cloned().unwrap_or_else(|| json!({}));
-    // Old clients crash if `responseKind` is missing.
-    for resource in entry.get_mut("resources").and_then(Value::as_array_mut).into_iter().flatten() {
-        let subresources = resource.get_mut("subresources").and_then(Value::as_array_mut);
-        subresources.into_iter().flatten().for_each(ensure_kind);
-        ensure_kind(resource);
-    }
-    entry
+use crate::webhooks::go_json;
+
+/// An `APIGroupDiscoveryList`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GroupList {
+    items: Vec<Group>,
 }
 
-fn ensure_kind(resource: &mut Value) {
-    // Another server's response may not be an object.
-    if let Some(resource) = resource.as_object_mut()
-        && !resource.get("responseKind").is_some_and(Value::is_object)
-    {
-        resource.insert("responseKind".to_owned(), json!({"group": "", "version": "", "kind": ""}));
-    }
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Group {
+    metadata: Metadata,
+    versions: Vec<Version>,
 }
 
-/// Converts the resources of an `APIResourceList`, each with its subresources.
-pub(crate) fn from_resource_list(list: &Value) -> Vec<Value> {
-    let mut entries: Vec<Value> = Vec::new();
-    for resource in list["resources"].as_array().into_iter().flatten() {
-        let text = |key: &str| resource[key].as_str().unwrap_or_default();
-        let kind = json!({"group": text("group"), "version": text("version"), "kind": text("kind")});
-        let scope = if resource["namespaced"] == true { "Namespaced" } else { "Cluster" };
-        let (name, subresource_name) = text("name").split_once('/').unwrap_or((text("name"), ""));
-        let index = entries.iter().position(|item| item["resource"] == name).unwrap_or_else(|| {
-            entries.push(json!({"resource": name, "responseKind": Value::Null, "scope": scope}));
-            entries.len() - 1
-        });
-        let Some(entry) = entries[index].as_object_mut() else { continue };
-        if !subresource_name.is_empty() {
-            let subresource =
-                json!({"subresource": subresource_name, "responseKind": kind, "verbs": resource["verbs"]});
-            if let Value::Array(subresources) = entry.entry("subresources").or_insert_with(|| json!([])) {
-                subresources.push(subresource);
-            }
-            continue;
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Metadata {
+    name: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Version {
+    version: String,
+    resources: Vec<Resource>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Resource {
+    resource: String,
+    /// It is never left out, since old clients would crash.
+    response_kind: KindReference,
+    scope: String,
+    singular_resource: String,
+    verbs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    short_names: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    categories: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subresources: Vec<Subresource>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Subresource {
+    subresource: String,
+    response_kind: KindReference,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    accepted_types: Vec<KindReference>,
+    verbs: Vec<String>,
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+struct KindReference {
+    group: String,
+    version: String,
+    kind: String,
+}
+
+/// An `APIResourceList`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LegacyList {
+    resources: Vec<LegacyResource>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LegacyResource {
+    name: String,
+    singular_name: String,
+    namespaced: bool,
+    group: String,
+    version: String,
+    kind: String,
+    verbs: Vec<String>,
+    short_names: Vec<String>,
+    categories: Vec<String>,
+}
+
+/// Finds a version's entry in an aggregated discovery document. A version that is missing has no resources.
+pub(crate) fn find(list: Value, group: &str, version: &str) -> Result<Value, String> {
+    let list: GroupList = go_json::from_value(list)?;
+    let groups = list.items.into_iter().filter(|item| item.metadata.name == group);
+    let found = groups.flat_map(|item| item.versions).find(|item| item.version == version);
+    Ok(entry(&found.unwrap_or_default().resources))
+}
+
+/// Converts an `APIResourceList` to a version's entry.
+pub(crate) fn from_resource_list(list: Value) -> Result<Value, String> {
+    let list: LegacyList = go_json::from_value(list)?;
+    let mut resources: Vec<Resource> = Vec::new();
+
+    for legacy in list.resources {
+        let (name, subresource) = legacy.name.split_once('/').unwrap_or((legacy.name.as_str(), ""));
+        let response_kind = KindReference { group: legacy.group, version: legacy.version, kind: legacy.kind };
+
+        // A subresource's parent may be missing, as `pods` is beside the custom metric `pods/requests`.
+        let index = resources.iter().position(|resource| resource.resource == name).unwrap_or(resources.len());
+        if index == resources.len() {
+            let scope = if legacy.namespaced { "Namespaced" } else { "Cluster" };
+            resources.push(Resource { resource: name.to_owned(), scope: scope.to_owned(), ..Resource::default() });
         }
-        let field_map = [
-            ("singularResource", "singularName"),
-            ("verbs", "verbs"),
-            ("shortNames", "shortNames"),
-            ("categories", "categories"),
-        ];
-        let fields = field_map.iter().filter_map(|(to, from)| Some(((*to).to_owned(), resource.get(*from)?.clone())));
-        entry.extend(fields.collect::<Map<_, _>>());
-        entry.insert("responseKind".into(), kind);
+
+        let resource = &mut resources[index];
+        if subresource.is_empty() {
+            resource.response_kind = response_kind;
+            resource.singular_resource = legacy.singular_name;
+            resource.verbs = legacy.verbs;
+            resource.short_names = legacy.short_names;
+            resource.categories = legacy.categories;
+        } else {
+            resource.subresources.push(Subresource {
+                subresource: subresource.to_owned(),
+                response_kind,
+                accepted_types: Vec::new(),
+                verbs: legacy.verbs,
+            });
+        }
     }
-    entries.iter_mut().for_each(ensure_kind);
-    entries
+    Ok(entry(&resources))
+}
+
+fn entry(resources: &[Resource]) -> Value {
+    if resources.is_empty() { json!({}) } else { json!({"resources": resources}) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn group_list(resources: Value) -> Value {
+        let versions = json!([{"version": "v1", "resources": null}, {"version": "v2", "resources": resources}]);
+        json!({"items": [{"metadata": {"name": "other"}}, {"metadata": {"name": "w"}, "versions": versions}]})
+    }
 
     #[test]
     fn converts_legacy_resource_lists() {
@@ -74,29 +155,30 @@ mod tests {
         ]});
         let kind = json!({"group": "", "version": "", "kind": "Flunder"});
         assert_eq!(
-            from_resource_list(&list),
-            [json!({
+            from_resource_list(list).unwrap()["resources"],
+            json!([{
                 "resource": "flunders", "responseKind": kind, "scope": "Namespaced", "singularResource": "flunder",
                 "verbs": ["get"], "shortNames": ["fl"],
                 "subresources": [{"subresource": "status", "responseKind": kind, "verbs": ["get", "update"]}],
-            })]
+            }])
         );
+        assert_eq!(from_resource_list(json!({"resources": null})), Ok(json!({})));
     }
 
     #[test]
     fn finds_version_entry() {
-        let resource = json!({"resource": "flunders", "scope": "Namespaced"});
-        let versions = json!([{"version": "v1", "resources": []}, {"version": "v2", "resources": [resource]}]);
-        let list =
-            json!({"items": [{"metadata": {"name": "other"}}, {"metadata": {"name": "w"}, "versions": versions}]});
-        let found = find(&list, "w", "v2");
-        assert_eq!(found["resources"][0]["responseKind"]["kind"], "");
-        assert_eq!(find(&list, "w", "v3"), json!({}));
-        let versions = json!([{"version": "v1", "resources": ["x", {"subresources": [1]}]}]);
-        let malformed = find(&json!({"items": [{"metadata": {"name": "w"}, "versions": versions}]}), "w", "v1");
-        assert_eq!(
-            (&malformed["resources"][0], &malformed["resources"][1]["subresources"]),
-            (&json!("x"), &json!([1]))
-        );
+        let list = group_list(json!([{"resource": "flunders", "scope": "Namespaced", "responseKind": null}]));
+        assert_eq!(find(list.clone(), "w", "v2").unwrap()["resources"][0]["responseKind"]["kind"], "");
+        assert_eq!(find(list.clone(), "w", "v1"), Ok(json!({})));
+        assert_eq!(find(list, "w", "v3"), Ok(json!({})));
+    }
+
+    /// kube-apiserver reports such a version as stale.
+    #[test]
+    fn a_field_of_the_wrong_type_is_not_passed_on() {
+        let error = find(group_list(json!([{"resource": "flunders", "verbs": "get"}])), "w", "v2").unwrap_err();
+        assert!(error.contains("verbs"), "{error}");
+        let error = from_resource_list(json!({"resources": [{"name": "flunders", "verbs": "get"}]})).unwrap_err();
+        assert!(error.contains("verbs"), "{error}");
     }
 }

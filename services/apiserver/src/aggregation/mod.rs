@@ -14,9 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
-use http_body_util::{BodyExt as _, Limited};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Incoming;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
@@ -34,6 +32,7 @@ use crate::outbound::service::Routing;
 use crate::required_kinds;
 use crate::types::user::MASTERS;
 use crate::types::{Derived, Reader, UserInfo};
+use crate::webhooks::response;
 
 /// The connection timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,29 +165,53 @@ impl Address {
         format!("https://{}{path}", self.authority())
     }
 
-    /// Sends a request to the server under this API server's own identity. Errors use upstream's wording.
+    /// Fetches a document from the server under this API server's own identity.
     pub(crate) async fn request(
         &self,
         server: &Server,
         path: &str,
         headers: &[(HeaderName, &str)],
         request_timeout: Duration,
-    ) -> Result<Response<Bytes>, String> {
-        let url = self.url(path);
+    ) -> Result<response::Response, String> {
+        let exchange = async {
+            let head = self.get(server, path, headers).await?;
+            response::Response::read(head, MAX_DOCUMENT_BYTES).await.map_err(|error| error.to_string())
+        };
+        self.with_timeout(path, request_timeout, exchange).await
+    }
+
+    /// Like [`Self::request`], but does not wait for the body, which can list thousands of custom metrics.
+    pub(crate) async fn status(
+        &self,
+        server: &Server,
+        path: &str,
+        request_timeout: Duration,
+    ) -> Result<StatusCode, String> {
+        Ok(self.with_timeout(path, request_timeout, self.get(server, path, &[])).await?.status())
+    }
+
+    async fn get(
+        &self,
+        server: &Server,
+        path: &str,
+        headers: &[(HeaderName, &str)],
+    ) -> Result<Response<Incoming>, String> {
         let mut all_headers = identity_headers(&UserInfo::new("system:kube-aggregator", &[MASTERS]));
         for (name, value) in headers {
             all_headers.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
         }
-        let exchange = async {
-            let response = self
-                .send(server, Method::GET, path, all_headers, empty_body())
-                .await
-                .map_err(|status| status.message)?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await.map_err(|error| error.to_string())?;
-            Ok::<_, String>(Response::from_parts(head, body.to_bytes()))
-        };
-        match timeout(request_timeout, exchange).await {
+        self.send(server, Method::GET, path, all_headers, empty_body()).await.map_err(|status| status.message)
+    }
+
+    /// Limits the time of a request. Errors use upstream's wording.
+    async fn with_timeout<T>(
+        &self,
+        path: &str,
+        limit: Duration,
+        request: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        let url = self.url(path);
+        match timeout(limit, request).await {
             Ok(response) => response.map_err(|reason| format!("failing or missing response from {url}: {reason}")),
             Err(_) => Err(format!("timed out waiting for {url}")),
         }
@@ -236,7 +259,42 @@ pub(crate) fn identity_headers(user: &UserInfo) -> HeaderMap {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+    use trireme_service::tls::{self, ClientAuth};
+
     use super::*;
+
+    /// Each response is followed by a close without TLS's close_notify, as Python's http.server does it.
+    #[tokio::test]
+    async fn only_a_document_needs_its_whole_body() {
+        const UNFRAMED: &str = "HTTP/1.0 200 OK\r\n\r\n{}";
+        const CUT_OFF: &str = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{}";
+        const TIMEOUT: Duration = Duration::from_secs(60);
+
+        let generated = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+        let key = generated.signing_key.serialize_pem();
+        let identity = Identity::from_pem(generated.cert.pem().as_bytes(), key.as_bytes()).unwrap();
+        let acceptor = TlsAcceptor::from(tls::server_config(&identity, &ClientAuth::None, &["http/1.1"]).unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = Address { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
+        tokio::spawn(async move {
+            for response in [UNFRAMED, CUT_OFF, CUT_OFF] {
+                let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+                assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
+                stream.write_all(response.as_bytes()).await.unwrap();
+                stream.flush().await.unwrap();
+            }
+        });
+
+        let spec = json!({"service": {"namespace": "a", "name": "b"}, "insecureSkipTLSVerify": true});
+        let server = Server::from_api_service(&json!({"spec": spec}), None).unwrap();
+        assert_eq!(address.request(&server, "/", &[], TIMEOUT).await.unwrap().body, b"{}");
+        assert!(address.request(&server, "/", &[], TIMEOUT).await.is_err());
+        assert_eq!(address.status(&server, "/", TIMEOUT).await, Ok(StatusCode::OK));
+    }
 
     #[test]
     fn passes_identity_in_headers() {

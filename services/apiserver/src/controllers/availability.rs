@@ -106,7 +106,7 @@ impl Availability {
     /// Requests a document that every server has.
     async fn probe(&self, server: &Server) -> Result<(), String> {
         let (path, address) = (server.path(), self.aggregation.locate(server).map_err(|status| status.message)?);
-        let code = address.request(server, &path, &[], PROBE_TIMEOUT).await?.status().as_u16();
+        let code = address.status(server, &path, PROBE_TIMEOUT).await?.as_u16();
         if (200..300).contains(&code) {
             return Ok(());
         }

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
+use http::HeaderName;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
-use http::{HeaderName, Response};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -21,6 +20,8 @@ use trireme_service::tasks;
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server, entries};
 use crate::openapi::{RemoteApi, RemoteApis, Specification};
+use crate::webhooks::go_json;
+use crate::webhooks::response::Response;
 
 /// The timeouts for a resource list and for a full document.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
@@ -126,7 +127,7 @@ impl Poller {
         path: &str,
         headers: &[(HeaderName, &str)],
         timeout: Duration,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response, String> {
         let address = self.aggregation.locate(server).map_err(|status| status.message)?;
         address.request(server, path, headers, timeout).await
     }
@@ -134,7 +135,7 @@ impl Poller {
     /// Fetches a server's documents, falling back to the previous ones.
     async fn fetch(&self, server: &Server, previous: Option<&Arc<RemoteApi>>) -> RemoteApi {
         let entry = match &server.discovery {
-            Some(list) => Ok(json!({"resources": entries::from_resource_list(list)})),
+            Some(list) => entries::from_resource_list(list.clone()),
             None if server.available => self.fetch_resources(server).await,
             None => Err("service unavailable".to_owned()),
         };
@@ -168,30 +169,25 @@ impl Poller {
     async fn fetch_resources(&self, server: &Server) -> Result<Value, String> {
         let root = if server.group.is_empty() { "/api" } else { "/apis" };
         let response = self.get(server, root, &[(ACCEPT, AGGREGATED_MEDIA_TYPE)], TIMEOUTS[0]).await?;
-        let content_type =
-            response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if response.status() == 200
-            && content_type.contains("as=APIGroupDiscoveryList")
-            && content_type.contains("v=v2")
-        {
-            let list: Value = deep::from_slice(response.body()).map_err(|error| error.to_string())?;
-            return Ok(entries::find(&list, &server.group, &server.version));
+        let content_type = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        if response.status == 200 && content_type.is_some_and(is_aggregated_media_type) {
+            return entries::find(go_json::parse(&response.body)?, &server.group, &server.version);
         }
+
         let path = server.path();
         let list = self.get(server, &path, &[(ACCEPT, "application/json")], TIMEOUTS[0]).await?;
-        if list.status() != 200 {
-            return Err(format!("failed to download legacy discovery for {path}: {}", list.status()));
+        if list.status != 200 {
+            return Err(format!("failed to download legacy discovery for {path}: {}", list.status));
         }
-        let list: Value = deep::from_slice(list.body()).map_err(|error| error.to_string())?;
-        Ok(json!({"resources": entries::from_resource_list(&list)}))
+        entries::from_resource_list(go_json::parse(&list.body)?)
     }
 
     /// Fetches the URL of a server's OpenAPI v3 document.
     async fn fetch_openapi_v3_url(&self, server: &Server, remote: &mut RemoteApi) {
         if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUTS[0]).await
-            && !index.status().is_server_error()
+            && !index.status.is_server_error()
         {
-            let index: Value = deep::from_slice(index.body()).unwrap_or_default();
+            let index: Value = deep::from_slice(&index.body).unwrap_or_default();
             let key = server.path();
             let url = &index["paths"][key.trim_start_matches('/')]["serverRelativeURL"];
             remote.openapi_v3_url = url.as_str().map(str::to_owned);
@@ -203,19 +199,25 @@ impl Poller {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
         let Ok(response) = self.get(server, "/openapi/v2", headers, TIMEOUTS[1]).await else { return };
-        if response.status() != 200 {
+        if response.status != 200 {
             return;
         }
-        let etag = response.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+        let etag = response.headers.get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let path = format!("{}/", server.path());
         let parse = move || {
-            let document: Value = deep::from_slice(response.body()).ok()?;
+            let document: Value = deep::from_slice(&response.body).ok()?;
             Some(Arc::new(Specification::new(document, &path)))
         };
         if let Ok(Some(specification)) = tasks::blocking(parse).await {
             (remote.specification, remote.etag) = (Some(specification), etag);
         }
     }
+}
+
+/// Whether a response is the aggregated document, however its media type's parameters are ordered and quoted.
+fn is_aggregated_media_type(content_type: &str) -> bool {
+    let content_type = content_type.replace([' ', '"'], "");
+    AGGREGATED_MEDIA_TYPE.split(';').all(|part| content_type.split(';').any(|found| found.eq_ignore_ascii_case(part)))
 }
 
 #[async_trait]
@@ -286,6 +288,14 @@ mod tests {
             },
             "status": {"conditions": [{"type": "Available", "status": "True"}]},
         })
+    }
+
+    #[test]
+    fn recognizes_the_aggregated_document() {
+        let reordered = r#"Application/JSON; as="APIGroupDiscoveryList"; v="v2"; g=apidiscovery.k8s.io; charset=utf-8"#;
+        assert!(is_aggregated_media_type(reordered));
+        assert!(!is_aggregated_media_type(&AGGREGATED_MEDIA_TYPE.replace("v2", "v2beta1")));
+        assert!(!is_aggregated_media_type("application/json"));
     }
 
     #[tokio::test]

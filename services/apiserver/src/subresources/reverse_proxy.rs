@@ -4,13 +4,16 @@
 //! rewritten.
 
 use std::cell::Cell;
+use std::error::Error as _;
+use std::io;
 use std::rc::Rc;
 
 use actix_web::http::StatusCode;
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::future::ready;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -182,7 +185,7 @@ fn stream_body(unread_body: UnreadBody) -> Body {
             };
             let Some(chunk) = chunk else { break };
             let failed = chunk.is_err();
-            let chunk = chunk.map(Frame::data).map_err(std::io::Error::other);
+            let chunk = chunk.map(Frame::data).map_err(io::Error::other);
             if sender.send(chunk).await.is_err() || failed {
                 break;
             }
@@ -217,9 +220,7 @@ fn convert_response(
     if let Some(length) = length.filter(|_| rewriter.is_none()) {
         response.no_chunking(length);
     }
-    let chunks = BodyStream::new(body)
-        .try_filter_map(|frame| async { Ok::<Option<Bytes>, hyper::Error>(frame.into_data().ok()) })
-        .map(|chunk| chunk.map_err(std::io::Error::other));
+    let chunks = body_chunks(&parts.headers, body);
     let mut response = match rewriter {
         // `streaming` would set a content type, which only the backend knows.
         Some(rewriter) => response.body(actix_web::body::BodyStream::new(rewriter.rewrite_stream(chunks))),
@@ -227,6 +228,22 @@ fn convert_response(
     };
     copy_headers(&parts.headers, &mut response);
     response
+}
+
+/// The data of a backend's body. If that ends with the connection, the backend need not send TLS's close_notify.
+fn body_chunks(headers: &HeaderMap, body: Incoming) -> impl Stream<Item = io::Result<Bytes>> + use<> {
+    let has_framing =
+        headers.contains_key(http::header::CONTENT_LENGTH) || headers.contains_key(http::header::TRANSFER_ENCODING);
+
+    BodyStream::new(body)
+        .take_while(move |frame| ready(has_framing || !frame.as_ref().is_err_and(is_unexpected_eof)))
+        .try_filter_map(|frame| ready(Ok(frame.into_data().ok())))
+        .map(|chunk| chunk.map_err(io::Error::other))
+}
+
+fn is_unexpected_eof(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
 }
 
 /// Returns an HTML rewriter for a response with these headers, if its links must be rewritten for the proxy.
@@ -275,8 +292,32 @@ fn rewrite_url(target: &str, backend: &str, host: &str, prefix: &str) -> Option<
 mod tests {
     use actix_web::http::{Method, Version};
     use actix_web::test::TestRequest;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt as _};
+    use tokio_util::io::StreamReader;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_body_without_a_length_may_end_abruptly() {
+        for (header, is_complete) in [("A: b", true), ("Content-Length: 9", false)] {
+            let (client, mut backend) = tokio::io::duplex(1024);
+            tokio::spawn(async move {
+                assert_ne!(backend.read(&mut [0; 1024]).await.unwrap(), 0);
+                backend.write_all(format!("HTTP/1.0 200 OK\r\n{header}\r\n\r\nok").as_bytes()).await.unwrap();
+            });
+
+            // rustls reports a close without close_notify like this.
+            let end = futures::stream::iter([Err::<Bytes, _>(io::Error::from(io::ErrorKind::UnexpectedEof))]);
+            let (input, output) = tokio::io::split(client);
+            let stream = tokio::io::join(AsyncReadExt::chain(input, StreamReader::new(end)), output);
+            let sent = trireme_service::connect::send(Box::new(stream), http::Request::new(empty_body()));
+            let (head, body) = sent.await.unwrap().into_parts();
+
+            let chunks: Vec<_> = body_chunks(&head.headers, body).collect().await;
+            assert_eq!(chunks[0].as_ref().unwrap(), "ok");
+            assert_eq!(chunks.iter().all(Result::is_ok), is_complete, "{chunks:?}");
+        }
+    }
 
     #[test]
     fn redirects_stay_behind_the_proxy() {
