@@ -25,6 +25,12 @@ pub fn validate(component: Component, lists: &[String]) -> Result<Vec<String>, S
         let reason = check(component, name, requested)?;
         warnings.extend(reason.map(|reason| format!("feature gate {name} has no effect: {reason}")));
     }
+
+    if value(lists, "ClusterTrustBundle") == Some(false) && value(lists, "ClusterTrustBundleProjection") != Some(false)
+    {
+        let reason = "depends on features that are disabled: [ClusterTrustBundle]";
+        return Err(format!("ClusterTrustBundleProjection is enabled, but {reason}"));
+    }
     Ok(warnings)
 }
 
@@ -91,12 +97,13 @@ mod tests {
             // Kubelet gates, which are passed to every component.
             "RotateKubeletServerCertificate=false,GracefulNodeShutdown=false,EventedPLEG=true",
             "AllAlpha=false",
+            "ClusterTrustBundle=false,ClusterTrustBundleProjection=false",
         ] {
             assert_eq!(validate_list(gates), Ok(()), "{gates}");
         }
     }
 
-    /// The first five messages are kube-apiserver's.
+    /// The first six messages are kube-apiserver's.
     #[test]
     fn rejects_other_gates() {
         for (gates, reason) in [
@@ -108,6 +115,10 @@ mod tests {
                 "invalid value of WatchList=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax",
             ),
             ("other:WatchList=true", "component not registered: other"),
+            (
+                "ClusterTrustBundle=false",
+                "ClusterTrustBundleProjection is enabled, but depends on features that are disabled: [ClusterTrustBundle]",
+            ),
             ("NodeSwap=true,EnvFiles=false", "cannot set feature gate EnvFiles to false: it is always on in Trireme"),
             (
                 "CBORServingAndStorage=true",

@@ -12,7 +12,10 @@ async fn disabled_api_is_not_served() {
     let disabled = "--runtime-config=batch/v1=false,autoscaling/v2=false,apps/v1/daemonsets=false";
     // The server itself needs these to become ready.
     let required_api = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
-    let cluster = Cluster::start_with(&[disabled, required_api]).await;
+    // Envoy Gateway's kind cluster has these two.
+    let gates = "--feature-gates=ClusterTrustBundle=false,ClusterTrustBundleProjection=false";
+    let beta_api = "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=false";
+    let cluster = Cluster::start_with(&[disabled, required_api, gates, beta_api]).await;
     cluster.namespace("a").await;
     for path in [
         "/apis/batch",
@@ -21,6 +24,8 @@ async fn disabled_api_is_not_served() {
         "/apis/autoscaling/v2/namespaces/a/horizontalpodautoscalers",
         "/apis/apps/v1/namespaces/a/daemonsets",
         "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas",
+        "/apis/certificates.k8s.io/v1/clustertrustbundles",
+        "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:cluster-trust-bundle-discovery",
     ] {
         assert_eq!(cluster.get(path).await.status, 404, "{path}");
     }
@@ -36,6 +41,16 @@ async fn disabled_api_is_not_served() {
     let created = cluster.post(hpas, &hpa).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(cluster.get(&format!("{hpas}/h")).await.json()["spec"]["maxReplicas"], 2);
+
+    // Later Pods that differ only in their names take a shorter path.
+    cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let volume = json!({"name": "v", "projected": {"sources": [{"clusterTrustBundle": {"name": "b", "path": "p"}}]}});
+    let spec = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume]});
+    for _ in 0..4 {
+        let pod = json!({"metadata": {"generateName": "p-"}, "spec": spec});
+        let created = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
+        assert_eq!(created.json()["spec"]["volumes"][0]["projected"]["sources"], json!([{}]), "{}", created.text);
+    }
 }
 
 #[tokio::test]

@@ -49,6 +49,8 @@ const VERSION_SETS: [(&str, VersionPredicate); 4] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gates {
     pub(crate) api_server_identity: bool,
+    pub(crate) cluster_trust_bundle: bool,
+    pub(crate) cluster_trust_bundle_projection: bool,
     pub(crate) cross_namespace_volume_data_source: bool,
     pub(crate) watch_list: bool,
 }
@@ -84,6 +86,8 @@ impl ApiEnablementArgs {
         let value = |name| gates::value(&self.feature_gates, name);
         Gates {
             api_server_identity: value("APIServerIdentity").unwrap_or(true),
+            cluster_trust_bundle: value("ClusterTrustBundle").unwrap_or(true),
+            cluster_trust_bundle_projection: value("ClusterTrustBundleProjection").unwrap_or(true),
             cross_namespace_volume_data_source: value("CrossNamespaceVolumeDataSource").unwrap_or(false),
             watch_list: value("WatchList").unwrap_or(true),
         }
@@ -92,7 +96,9 @@ impl ApiEnablementArgs {
     /// The versions that are requested, but not served. Test suites often enable more than they use.
     pub(crate) fn unserved_versions(&self) -> Vec<&'static str> {
         let overrides = self.overrides();
-        let is_requested = |version: &&str| overrides.get(*version).is_some_and(|value| parse_bool(value) != Ok(false));
+        let is_requested = |version: &&str| {
+            overrides.iter().any(|(key, value)| is_in_version(key, version) && parse_bool(value) != Ok(false))
+        };
         UNSERVED_VERSIONS.into_iter().filter(is_requested).collect()
     }
 
@@ -132,7 +138,8 @@ impl ApiEnablementArgs {
                 text => parse_bool(text).map_err(|reason| format!("invalid value of {key}: {text}, err: {reason}"))?,
             };
             if !versions.contains_key(&(group, version)) {
-                if (!enabled && is_prerelease(version)) || UNSERVED_VERSIONS.contains(&key.as_str()) {
+                let is_unserved = UNSERVED_VERSIONS.iter().any(|unserved| is_in_version(key, unserved));
+                if (!enabled && is_prerelease(version)) || is_unserved {
                     continue;
                 }
                 return Err(match builtin.has_group(group) {
@@ -149,6 +156,10 @@ impl ApiEnablementArgs {
                 Some(resource) => _ = resources.insert((group, version, resource), enabled),
             }
         }
+        if !self.gates().cluster_trust_bundle {
+            resources.insert(("certificates.k8s.io", "v1", "clustertrustbundles"), false);
+        }
+
         let is_disabled = |kind: &&Arc<Kind>| {
             let (group, version) = (kind.group.as_str(), kind.version.as_str());
             let resource_setting = resources.get(&(group, version, kind.plural.as_str()));
@@ -170,6 +181,11 @@ impl ApiEnablementArgs {
 fn normalize_core_key(key: &str) -> String {
     let version = key.strip_prefix("api/").unwrap_or(key);
     if version == "v1" || version.starts_with("v1/") { "/v1".to_owned() } else { key.to_owned() }
+}
+
+/// Whether a key names this group and version, or one of its resources.
+fn is_in_version(key: &str, group_version: &str) -> bool {
+    key.strip_prefix(group_version).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn is_prerelease(version: &str) -> bool {
@@ -213,6 +229,7 @@ mod tests {
             ("v1=false", [true, true, true, false]),
             // These versions are not served, so nothing is disabled.
             ("admissionregistration.k8s.io/v1beta1=true", [true, true, true, true]),
+            ("certificates.k8s.io/v1beta1/clustertrustbundles=true", [true, true, true, true]),
             ("resource.k8s.io/v1beta1=false,internal.apiserver.k8s.io/v1alpha1=false", [true, true, true, true]),
         ] {
             assert_eq!(served(flag, [daemon_sets, deployments, jobs, pods]), expected, "{flag}");

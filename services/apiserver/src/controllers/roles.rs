@@ -21,6 +21,9 @@ use crate::error::Error;
 use crate::types::{Context, Objects};
 
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
+/// The roles, and the bindings of the same names, that belong to the feature gate ClusterTrustBundle.
+const TRUST_BUNDLE_ROLES: [&str; 2] =
+    ["system:cluster-trust-bundle-discovery", "system:controller:kube-apiserver-serving-clustertrustbundle-publisher"];
 
 /// The controller's health check.
 pub(crate) const CHECK_NAME: &str = "poststarthook/rbac/bootstrap-roles";
@@ -35,6 +38,7 @@ pub(crate) struct Roles {
     /// Whether the change feed is enabled for a recorder. If not, users have exactly upstream's default permissions.
     has_recorder: bool,
     has_simulator: bool,
+    has_trust_bundles: bool,
 }
 
 impl Roles {
@@ -48,11 +52,15 @@ impl Roles {
             bindings: deps.kind(GROUP, "rolebindings")?,
             has_recorder: deps.config.enable_change_feed,
             has_simulator: deps.config.testing.enable_simulated_nodes,
+            has_trust_bundles: deps.config.enabled.gates().cluster_trust_bundle,
         })
     }
 
     /// Whether this cluster gets the default roles and bindings of this name.
     fn is_wanted(&self, name: &str) -> bool {
+        if TRUST_BUNDLE_ROLES.contains(&name) {
+            return self.has_trust_bundles;
+        }
         self.has_simulator || name != policy::SIMULATOR
     }
 

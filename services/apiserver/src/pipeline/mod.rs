@@ -22,6 +22,7 @@ pub(crate) mod engine;
 mod fast_path;
 mod fast_path_check;
 mod fence;
+mod gated_fields;
 mod heartbeats;
 pub(crate) mod limit;
 mod list_response;

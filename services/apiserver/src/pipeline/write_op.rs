@@ -203,6 +203,10 @@ impl WriteOp<'_> {
         let context = self.context;
         let kind = &self.target.kind;
 
+        if !self.engine.gates.cluster_trust_bundle_projection {
+            super::gated_fields::drop_trust_bundle_projections(kind, object, old);
+        }
+
         // The kind drops a claim's reference to another namespace, and does not know the feature gate that allows one.
         let allows_other_namespace = self.engine.gates.cross_namespace_volume_data_source
             && kind.storage == "persistentvolumeclaims"
