@@ -71,6 +71,7 @@ fn check(component: Component, name: &str, requested: bool) -> Result<Option<Str
         ("any", _) => Ok(Some("Trireme behaves the same with either value".to_owned())),
         ("mixed", _) => Err(format!("{prefix}: every gate keeps its own default in Trireme")),
         _ if qualifier == "locked" => Err(format!("{prefix}, feature is locked to {}", !requested)),
+        _ if qualifier == "apiserver" && component == Component::ApiServer => Ok(None),
         _ if qualifier == "elsewhere" && component == Component::ApiServer => Ok(Some(format!("it is always {state}"))),
         _ => Err(format!("{prefix}: it is always {state} in Trireme")),
     }
@@ -97,6 +98,7 @@ mod tests {
             // Kubelet gates, which are passed to every component.
             "RotateKubeletServerCertificate=false,GracefulNodeShutdown=false,EventedPLEG=true",
             "AllAlpha=false",
+            "ComponentFlagz=true,ComponentStatusz=false",
             "ClusterTrustBundle=false,ClusterTrustBundleProjection=false",
         ] {
             assert_eq!(validate_list(gates), Ok(()), "{gates}");
@@ -152,7 +154,7 @@ mod tests {
         for gate in gates {
             let (name, state) = gate.split_once(' ').unwrap();
             assert!(name.chars().all(|c| c.is_ascii_alphanumeric()), "{gate}");
-            let state = state.trim_end_matches(" locked").trim_end_matches(" elsewhere");
+            let state = state.trim_end_matches(" locked").trim_end_matches(" elsewhere").trim_end_matches(" apiserver");
             assert!(["on", "off", "any", "either", "mixed"].contains(&state), "{gate}");
         }
     }

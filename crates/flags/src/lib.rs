@@ -12,13 +12,15 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, ArgAction, Command, Parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 use trireme_machinery::go::quote;
 use trireme_service::args::{parse_duration, with_config};
 
 use tables::Rule;
 
 const FEATURE_GATES: &str = "feature-gates";
+/// What upstream shows instead of a secret.
+const HIDDEN_VALUE: &str = "CLASSIFIED";
 
 /// A service that replaces an upstream component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,8 +45,18 @@ pub enum Component {
 ///
 /// # Errors
 /// The configuration file cannot be read or is not a mapping of flags.
-#[allow(clippy::print_stderr, reason = "logging is not set up yet")]
 pub fn parse<A: Parser>(component: Component) -> Result<A, trireme_service::Error> {
+    parse_with_values(component).map(|(parsed, _)| parsed)
+}
+
+/// Like [`parse`], but also returns the text of each of the service's own flags, for display. Credentials are hidden.
+///
+/// # Errors
+/// The configuration file cannot be read or is not a mapping of flags.
+#[allow(clippy::print_stderr, reason = "logging is not set up yet")]
+pub fn parse_with_values<A: Parser>(
+    component: Component,
+) -> Result<(A, BTreeMap<String, String>), trireme_service::Error> {
     let mut command = with_feature_gates(A::command()).args_override_self(true);
     trireme_service::list_flags_if_requested(|| command.clone());
     let Translated { arguments, warnings } =
@@ -53,7 +65,28 @@ pub fn parse<A: Parser>(component: Component) -> Result<A, trireme_service::Erro
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let matches = command.try_get_matches_from_mut(arguments);
     let mut matches = matches.unwrap_or_else(|error| explain_unknown_flag(error, &mut command).exit());
-    A::from_arg_matches_mut(&mut matches).or_else(|error| error.format(&mut command).exit())
+
+    let values = displayed_values(&command, &matches);
+    let parsed = A::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut command).exit());
+    Ok((parsed, values))
+}
+
+/// The values of the flags, including their defaults.
+fn displayed_values(command: &Command, matches: &ArgMatches) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::new();
+    for argument in command.get_arguments() {
+        let Some(name) = argument.get_long() else { continue };
+        if matches!(argument.get_action(), ArgAction::Help | ArgAction::Version) {
+            continue;
+        }
+
+        let given = matches.get_raw(argument.get_id().as_str()).into_iter().flatten();
+        let value = Vec::from_iter(given.map(|value| value.to_string_lossy())).join(",");
+        // Flags take secrets only as files, but a URL can have one before its host or in its query.
+        let may_be_secret = value.contains(['@', '?']);
+        values.insert(name.to_owned(), if may_be_secret { HIDDEN_VALUE.to_owned() } else { value });
+    }
+    values
 }
 
 /// Like Go's `strconv.ParseBool`.

@@ -57,6 +57,17 @@ fn an_unlisted_flag_is_rejected_by_name() {
 }
 
 #[test]
+fn displayed_values_have_defaults_and_no_credentials() {
+    let flag = |name: &'static str| Arg::new(name).long(name).value_delimiter(',');
+    let command = Command::new("x").args([flag("a"), flag("b"), flag("c"), flag("d").default_value("1"), flag("e")]);
+    let line = ["x", "--a=https://s,https://t", "--b=nats://s,token@t", "--c=https://s/?key=secret"];
+    let matches = command.clone().get_matches_from(line);
+
+    let values = displayed_values(&command, &matches);
+    assert_eq!(Vec::from_iter(values.values()), ["https://s,https://t", "CLASSIFIED", "CLASSIFIED", "1", ""]);
+}
+
+#[test]
 fn every_flag_has_one_complete_rule() {
     for component in [Store, ApiServer, Controllers, Scheduler, Kubelet, Proxy] {
         let mut names = std::collections::BTreeSet::new();

@@ -50,6 +50,7 @@ pub(crate) fn install_components(
     }
     let mut documents: Vec<Arc<dyn Documents>> = vec![
         Arc::new(discovery::DiscoveryCache::new(engine.cache.clone(), aggregation.remote_documents(), &address)),
+        Arc::new(discovery::Introspection::new(config)),
         Arc::new(tokens::OpenId::new(config, &address)),
         Arc::new(openapi::OpenApi::new(engine.reader.clone(), aggregation.remote_documents())?),
     ];

@@ -97,6 +97,9 @@ pub struct Config {
     /// Whether a free port may replace a taken `resources_port`.
     #[arg(skip)]
     pub(crate) may_move_resources_port: bool,
+    /// The flags as `/flagz` shows them.
+    #[arg(skip)]
+    pub(crate) flag_values: std::collections::BTreeMap<String, String>,
     /// Connection and serving flags.
     #[command(flatten)]
     pub(crate) listeners: ListenerArgs,

@@ -8,8 +8,8 @@ use crate::Config;
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let mut config: Config = match trireme_flags::parse(trireme_flags::Component::ApiServer) {
-        Ok(config) => config,
+    let mut config = match trireme_flags::parse_with_values::<Config>(trireme_flags::Component::ApiServer) {
+        Ok((config, flag_values)) => Config { flag_values, ..config },
         Err(error) => return report_startup_error("apiserver", &error.into()),
     };
     // kube-apiserver has one port, so a tool that starts several of them varies only that.

@@ -14,10 +14,13 @@ async fn disabled_api_is_not_served() {
     let required_api = "--runtime-config=flowcontrol.apiserver.k8s.io/v1/flowschemas=false";
     // Envoy Gateway's kind cluster has these two.
     let gates = "--feature-gates=ClusterTrustBundle=false,ClusterTrustBundleProjection=false";
+    let pages = "--feature-gates=ComponentFlagz=false,ComponentStatusz=false";
     let beta_api = "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=false";
-    let cluster = Cluster::start_with(&[disabled, required_api, gates, beta_api]).await;
+    let cluster = Cluster::start_with(&[disabled, required_api, gates, beta_api, pages]).await;
     cluster.namespace("a").await;
     for path in [
+        "/flagz",
+        "/statusz",
         "/apis/batch",
         "/apis/batch/v1",
         "/apis/batch/v1/namespaces/a/jobs",
@@ -73,6 +76,33 @@ async fn responses_reflect_the_flags() {
     assert_eq!(preflight.headers["access-control-allow-methods"], "POST, GET, OPTIONS, PUT, DELETE, PATCH");
     let pods = cluster.send("GET", "/api/v1/pods", &[("origin", "https://a")], "").await;
     assert_eq!((pods.status, &pods.headers["access-control-allow-credentials"]), (200, &"true".parse().unwrap()));
+}
+
+#[tokio::test]
+async fn describes_itself() {
+    let cluster = Cluster::start_with(&["--service-account-jwks-uri=https://keys.example.com/?key=secret"]).await;
+
+    let flagz = cluster.get("/flagz").await.text;
+    assert!(flagz.starts_with("\nkube-apiserver flagz\nWarning: "), "{flagz}");
+    for line in ["\nadvertise-address=192.0.2.1\n", "\netcd-prefix=/registry\n", "-jwks-uri=CLASSIFIED\n"] {
+        assert!(flagz.contains(line), "{line}: {flagz}");
+    }
+
+    // This is what `kubectl get --raw` accepts.
+    let statusz = cluster.send("GET", "/statusz", &[("accept", "application/json, */*")], "").await.text;
+    assert!(statusz.contains("\nEmulation version: 1.37\n"), "{statusz}");
+    assert_eq!(cluster.send("GET", "/statusz", &[("accept", "application/json")], "").await.status, 406);
+    let accept = [("accept", "application/json;g=config.k8s.io;v=v1beta1;as=Statusz")];
+    let statusz = cluster.send("GET", "/statusz", &accept, "").await.json();
+    assert_eq!(statusz["apiVersion"], "config.k8s.io/v1beta1");
+    assert_eq!(statusz["emulationVersion"], "1.37");
+
+    let template = json!({"spec": {"containers": [{"name": "c", "image": "i"}]}});
+    cluster.namespace("a").await;
+    cluster.post("/api/v1/namespaces/a/podtemplates", &json!({"metadata": {"name": "t"}, "template": template})).await;
+    let series = "\napiserver_resource_objects{group=\"\",resource=\"podtemplates\"} 1\n";
+    let is_counted = async || cluster.get("/metrics").await.text.contains(series).then_some(());
+    cluster.wait_for("the count of PodTemplates", is_counted).await;
 }
 
 /// The number of API servers behind the Service `kubernetes`, once it exists.

@@ -51,6 +51,8 @@ pub(crate) struct Gates {
     pub(crate) api_server_identity: bool,
     pub(crate) cluster_trust_bundle: bool,
     pub(crate) cluster_trust_bundle_projection: bool,
+    pub(crate) component_flagz: bool,
+    pub(crate) component_statusz: bool,
     pub(crate) cross_namespace_volume_data_source: bool,
     pub(crate) watch_list: bool,
 }
@@ -88,6 +90,8 @@ impl ApiEnablementArgs {
             api_server_identity: value("APIServerIdentity").unwrap_or(true),
             cluster_trust_bundle: value("ClusterTrustBundle").unwrap_or(true),
             cluster_trust_bundle_projection: value("ClusterTrustBundleProjection").unwrap_or(true),
+            component_flagz: value("ComponentFlagz").unwrap_or(true),
+            component_statusz: value("ComponentStatusz").unwrap_or(true),
             cross_namespace_volume_data_source: value("CrossNamespaceVolumeDataSource").unwrap_or(false),
             watch_list: value("WatchList").unwrap_or(true),
         }

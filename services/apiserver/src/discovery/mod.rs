@@ -4,6 +4,7 @@
 
 mod aggregated;
 mod groups;
+mod introspection;
 mod latest;
 mod legacy;
 mod paths;
@@ -19,6 +20,7 @@ use sha2::{Digest, Sha256, Sha512};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::gvk;
 
+pub(crate) use introspection::Introspection;
 pub(crate) use latest::DiscoveryCache;
 pub(crate) use paths::all as paths;
 pub(crate) use version::version;

@@ -19,6 +19,7 @@ use super::engine::{Engine, Target, method_not_allowed};
 use super::livez_grace;
 use super::metrics_protobuf;
 use super::mutation::{self, RunAdmission};
+use super::object_counts;
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
 use super::templates::Instance;
@@ -103,12 +104,15 @@ impl Engine {
             return Ok(response.into());
         }
         if path == "/metrics" && metrics_protobuf::is_preferred(&request.accept) {
-            let (content_type, body) =
-                (metrics_protobuf::MEDIA_TYPE.to_owned(), Body::Full(metrics_protobuf::render().into()));
+            let content_type = metrics_protobuf::MEDIA_TYPE.to_owned();
+            let body = Body::Full(metrics_protobuf::render(&object_counts::render(&self.cache)).into());
             return Ok(ApiResponse::Raw(RawResponse { code: 200, content_type, headers: Vec::new(), body }));
         }
         let query = request.query_string();
         let mut response = endpoints::handle(&self.health, path, &query).await.ok_or_else(Status::unknown_resource)?;
+        if path == "/metrics" {
+            response.body.push_str(&object_counts::render(&self.cache));
+        }
         if self.started.elapsed() < self.livez_grace {
             response = livez_grace::apply_grace_period(path, request.param("verbose").is_some(), response);
         }

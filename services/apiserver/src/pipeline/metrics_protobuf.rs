@@ -96,11 +96,12 @@ pub(super) fn is_preferred(accept: &str) -> bool {
     MEDIA_TYPE.split("; ").all(|part| first.split(';').any(|found| found.trim() == part))
 }
 
-/// The metrics of this process.
-pub(super) fn render() -> Vec<u8> {
+/// The metrics of this process, followed by further ones that are given in the text format.
+pub(super) fn render(further: &str) -> Vec<u8> {
     // In this order the classic buckets have every request that the native ones do.
     let native = native_histogram::snapshot();
-    convert(&endpoints::metrics().body, &native).iter().flat_map(Message::encode_length_delimited_to_vec).collect()
+    let text = endpoints::metrics().body + further;
+    convert(&text, &native).iter().flat_map(Message::encode_length_delimited_to_vec).collect()
 }
 
 /// Converts the text format, in which each family starts with its type.

@@ -56,6 +56,17 @@ pub(crate) enum ObjectType {
     Custom,
 }
 
+/// The form of `/statusz` or `/flagz`.
+pub(crate) enum PageForm {
+    /// Plain text, for people.
+    Text,
+    /// An object of this version of [`PAGE_GROUP`].
+    Object { encoding: Encoding, version: &'static str },
+}
+
+/// The API group of `/statusz` and `/flagz`.
+pub(crate) const PAGE_GROUP: &str = "config.k8s.io";
+
 /// All formats, starting with the default.
 const FORMATS: [Format; 3] = [Format::Json, Format::Yaml, Format::Protobuf];
 
@@ -109,6 +120,26 @@ pub(crate) fn negotiate_aggregated(accept: &str) -> Option<Format> {
         Target { group: "apidiscovery.k8s.io", version: "v2", kind: "APIGroupDiscoveryList" };
     negotiate(accept, |_, target| (target == Some(AGGREGATED)).then_some(Representation::Object))
         .map(|encoding| encoding.format)
+}
+
+/// Negotiates the form of `/statusz` or `/flagz`. A client gets the object only if it names its kind.
+pub(crate) fn negotiate_page(accept: &str, kind: &str) -> Option<PageForm> {
+    if accept.is_empty() {
+        return Some(PageForm::Text);
+    }
+
+    clauses::parse(accept).iter().find_map(|clause| {
+        let Some(target) = clause.target() else {
+            return clause.accepts_media_type("text/plain").then_some(PageForm::Text);
+        };
+        if target.group != PAGE_GROUP || target.kind != kind {
+            return None;
+        }
+
+        let version = ["v1beta1", "v1alpha1"].into_iter().find(|version| *version == target.version)?;
+        let format = [Format::Json, Format::Yaml].into_iter().find(|format| clause.accepts(*format))?;
+        Some(PageForm::Object { encoding: Encoding { format, ..Encoding::default() }, version })
+    })
 }
 
 /// Checks that a watch can be encoded in this form; 406 if not.

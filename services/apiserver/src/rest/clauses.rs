@@ -76,7 +76,11 @@ impl<'a> Clause<'a> {
 
     /// Whether the clause accepts this format.
     pub(super) fn accepts(&self, format: Format) -> bool {
-        let (kind, subtype) = format.media_type().split_once('/').unwrap_or_default();
+        self.accepts_media_type(format.media_type())
+    }
+
+    pub(super) fn accepts_media_type(&self, media_type: &str) -> bool {
+        let (kind, subtype) = media_type.split_once('/').unwrap_or_default();
         match self.media {
             ("*", "*") => true,
             (accepted, "*") => accepted == kind,
