@@ -124,6 +124,24 @@ async fn deleting_a_job_warns_about_its_pods() {
     assert!(!cluster.delete(&format!("{jobs}?propagationPolicy=Orphan")).await.headers.contains_key("warning"));
 }
 
+#[tokio::test]
+async fn only_the_media_type_of_a_patch_is_case_sensitive() {
+    let cluster = Cluster::shared().await;
+    let config_maps = cluster.namespace("media-type-case").await;
+    let path = format!("{config_maps}/a");
+
+    for (method, path, content_type, expected) in [
+        ("POST", &config_maps, "Application/JSON; Charset=UTF-8", 201),
+        ("PUT", &path, "APPLICATION/YAML", 200),
+        ("PATCH", &path, "Application/Merge-Patch+JSON", 415),
+        ("DELETE", &path, "Application/JSON", 200),
+    ] {
+        let response =
+            cluster.send(method, path, &[("content-type", content_type)], r#"{"metadata":{"name":"a"}}"#).await;
+        assert_eq!(response.status, expected, "{method}: {}", response.text);
+    }
+}
+
 /// As upstream's `Store.Delete`, which updates a graceful kind before it removes it.
 #[tokio::test]
 async fn pod_without_grace_is_marked_before_removal() {

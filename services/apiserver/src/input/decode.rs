@@ -128,8 +128,7 @@ pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     if media_type(&request.content_type) == PROTOBUF {
         let unrecognized = |error: Error| codec::unrecognized(&kind.kind, &error, body);
         let envelope = protobuf::decode_envelope(body).map_err(unrecognized)?;
-        let declared_type = (envelope.api_version.as_str(), envelope.kind.as_str());
-        let mut value = if declared_type == (kind.api_version().as_str(), kind.kind.as_str()) {
+        let mut value = if is_type_of(kind, &envelope.api_version, &envelope.kind) {
             protobuf::decode(&kind.schema, kind.ty, envelope.raw).map_err(unrecognized)?
         } else {
             // The declared type determines the error.
@@ -152,16 +151,27 @@ pub(crate) fn body_format(content_type: &str) -> Result<Format, Status> {
     }
 }
 
+/// Whether a declared type means this kind. The parts that it leaves out are the kind's own, and a client that joins a
+/// group and a version writes `/v1` for the core group.
+fn is_type_of(kind: &Kind, api_version: &str, kind_name: &str) -> bool {
+    let is_same_version = match split_api_version(api_version) {
+        ("", "") => true,
+        (group, version) => group == kind.group && (version.is_empty() || version == kind.version),
+    };
+    is_same_version && (kind_name.is_empty() || kind_name == kind.kind)
+}
+
 /// Checks that the object's declared type is the one that the path requires.
 fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
     let (api_version, kind_name) =
         codec::version_kind(value).map_err(|error: Error| codec::unrecognized(&kind.kind, &error, body))?;
+    if is_type_of(kind, api_version, kind_name) {
+        return Ok(());
+    }
+
     let expected = kind.api_version();
     let api_version = if api_version.is_empty() { expected.as_str() } else { api_version };
     let kind_name = if kind_name.is_empty() { kind.kind.as_str() } else { kind_name };
-    if api_version == expected && kind_name == kind.kind {
-        return Ok(());
-    }
     let (group, version) = split_api_version(api_version);
     let found = GroupVersionKind::new(group, version, kind_name);
     let other = Registry::builtin().by_kind(group, version, kind_name);
@@ -186,4 +196,29 @@ pub(crate) fn wrong_type_message(kind: &Kind, api_version: &str, kind_name: &str
         first => first,
     };
     format!("converting ({}.{}) to ({package}.{}): unknown conversion", other.version, other.kind, kind.kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// kube-apiserver accepts and rejects the same types.
+    #[test]
+    fn a_declared_type_may_be_incomplete() {
+        let pods = Registry::builtin().by_resource("", "v1", "pods").unwrap();
+        let jobs = Registry::builtin().by_resource("batch", "v1", "jobs").unwrap();
+
+        for (kind, api_version, kind_name, expected) in [
+            (&pods, "/v1", "Pod", true),
+            (&pods, "/", "", true),
+            (&pods, "core/v1", "Pod", false),
+            (&pods, "v1", "pod", false),
+            (&jobs, "", "", true),
+            (&jobs, "batch/", "Job", true),
+            (&jobs, "v1", "Job", false),
+            (&jobs, "batch/v1/x", "Job", false),
+        ] {
+            assert_eq!(is_type_of(kind, api_version, kind_name), expected, "{api_version} {kind_name}");
+        }
+    }
 }

@@ -102,12 +102,13 @@ impl DeleteOptions {
 
 /// Builds the DeleteOptions object for a query.
 fn query_object(request: &Request) -> Result<Value, Status> {
+    let non_empty = |name: &str| request.param(name).filter(|value| !value.is_empty());
     Ok(build_object([
         (&["gracePeriodSeconds"], json!(int_param(request, "gracePeriodSeconds")?)),
-        (&["preconditions", "uid"], json!(request.param("uid"))),
-        (&["preconditions", "resourceVersion"], json!(request.param("resourceVersion"))),
+        (&["preconditions", "uid"], json!(non_empty("uid"))),
+        (&["preconditions", "resourceVersion"], json!(non_empty("resourceVersion"))),
         (&["orphanDependents"], json!(bool_param(request, "orphanDependents"))),
-        (&["propagationPolicy"], json!(request.param("propagationPolicy").filter(|policy| !policy.is_empty()))),
+        (&["propagationPolicy"], json!(non_empty("propagationPolicy"))),
         (&["dryRun"], request.params("dryRun").collect()),
         (&[UNSAFE_DELETE_OPTION], json!(bool_param(request, UNSAFE_DELETE_OPTION))),
     ]))
@@ -150,6 +151,13 @@ fn validate(options: &Value) -> ErrorList {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_parameter_is_no_precondition() {
+        let query = ["uid", "resourceVersion"].map(|name| (name.to_owned(), String::new())).into();
+        let options = DeleteOptions::read(&Request { query, ..Request::default() }).unwrap();
+        assert_eq!((options.uid, options.resource_version), (None, None));
+    }
 
     #[test]
     fn body_overrides_query() {

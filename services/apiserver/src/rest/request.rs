@@ -48,6 +48,10 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
         session: headers.get("kubectl-session").and_then(|value| value.to_str().ok()).map(str::to_owned),
         ..Request::default()
     };
+    // Media types ignore case, but upstream compares the type of a patch exactly.
+    if *http.method() != Method::PATCH {
+        request.content_type.make_ascii_lowercase();
+    }
     if request.user_agent.starts_with("Helm/") {
         request.session = request.session.or_else(|| peer.map(helm_session));
     }
