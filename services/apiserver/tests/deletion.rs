@@ -57,8 +57,15 @@ async fn scheduled_pod_gets_a_grace_period() {
     let second_delete = cluster.delete(&format!("{path}?gracePeriodSeconds=60")).await;
     assert_eq!(second_delete.json()["metadata"]["deletionGracePeriodSeconds"], 30);
     assert_eq!(cluster.get(&path).await.status, 200);
+
+    // As in Kubernetes, watchers see that the grace period was cut short.
+    let mut events = cluster.watch(&format!("{pods}?watch=1&resourceVersion={}", terminating.version())).await;
     assert_eq!(cluster.delete(&format!("{path}?gracePeriodSeconds=0")).await.status, 200);
     assert_eq!(cluster.get(&path).await.status, 404);
+    for change in ["MODIFIED", "DELETED"] {
+        let event = events.next().await.unwrap();
+        assert!(event["type"] == change && event["object"]["metadata"]["deletionGracePeriodSeconds"] == 0, "{event}");
+    }
 }
 
 #[tokio::test]

@@ -112,8 +112,7 @@ impl Engine {
         Ok(Attempt::Done((Deleted::Object(terminating), false)))
     }
 
-    /// Removes an object from the store. If this deletion both marks and removes it (a Pod with no grace period), the
-    /// marked version is written first, because Pod watchers expect a `deletionTimestamp` in the last event.
+    /// Removes an object from the store, after writing its last version if watchers need that.
     async fn remove(
         &self,
         write: &WriteOp<'_>,
@@ -125,7 +124,7 @@ impl Engine {
         let (stored, old_value) = old;
 
         let mut marked = None;
-        if meta::is_deleting(&last) && !meta::is_deleting(old_value) {
+        if watchers_need_last_version(&last, old_value) {
             match write.replace(key, (stored, Cow::Borrowed(old_value)), Some(last.clone()), Vec::new()).await? {
                 Attempt::Done(written) => marked = Some(written),
                 Attempt::Outdated(newer) => return Ok(Attempt::Outdated(newer)),
@@ -185,6 +184,21 @@ impl Engine {
         drop(in_flight);
         failure.map_or(Ok(response), Err)
     }
+}
+
+/// Whether a deletion without a grace period is first written as an update, as upstream always does for a Pod.
+///
+/// Pod watchers expect a `deletionTimestamp` in the last event, and a kubelet learns from the update that a forced
+/// deletion has cut the grace period short. The write is saved only in the common case that a kubelet removes a Pod
+/// whose containers it has stopped.
+fn watchers_need_last_version(last: &Value, old: &Value) -> bool {
+    if !meta::is_deleting(old) {
+        return meta::is_deleting(last);
+    }
+
+    let has_stopped = matches!(old["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let grace = |object: &Value| meta::deletion_grace_period_seconds(object).unwrap_or(0);
+    !has_stopped && grace(last) < grace(old)
 }
 
 /// The response for a removed object.
