@@ -117,6 +117,10 @@ impl Pool {
     pub fn new(connector: HttpsConnector) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
+        // Hand-written servers were tested against Go's client, which writes and reads headers this way.
+        builder.http1_title_case_headers(true);
+        builder.http1_allow_obsolete_multiline_headers_in_responses(true);
+        builder.http1_allow_spaces_after_header_name_in_responses(true);
         builder.http2_keep_alive_interval(Duration::from_secs(30)).http2_keep_alive_timeout(Duration::from_secs(15));
         Self(std::sync::Arc::new(builder.build(connector)))
     }

@@ -15,6 +15,7 @@ const GO_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
 /// Upstream's buckets, on which alerting rules and dashboards depend.
 #[rustfmt::skip]
 const UPSTREAM_BUCKETS: &[(&str, &[f64])] = &[
+    ("apiserver_admission_webhook_admission_duration_seconds", &[0.005, 0.025, 0.1, 0.5, 1., 2.5, 10., 25.]),
     ("apiserver_client_certificate_expiration_seconds",
         &[0., 1800., 3600., 7200., 21600., 43200., 86400., 172_800., 345_600., 604_800., 2_592_000., 7_776_000.,
           15_552_000., 31_104_000.]),

@@ -31,6 +31,7 @@ use crate::compare_versions;
 pub use crate::compat::custom::*;
 use crate::{Kind, Registry, Rules, Subresource};
 pub use conversion::Conversion;
+pub use numbers::canonicalize as canonicalize_numbers;
 
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];

@@ -7,7 +7,7 @@ const INTEGER_LIMIT: f64 = 9_223_372_036_854_775_808.0;
 
 /// Replaces each whole float with an integer. Go clients cannot decode `10.0` into an integer field, so a single such
 /// object would make their list requests fail.
-pub(crate) fn canonicalize(value: &mut Value) {
+pub fn canonicalize(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {
             if let Some(whole) = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < INTEGER_LIMIT) {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use trireme_kinds::custom::canonicalize_numbers;
 use trireme_machinery::gvk::GroupVersionKind;
 use uuid::Uuid;
 
@@ -55,13 +56,15 @@ impl ConversionRequest {
         if strict {
             review.check_kind(&self.kind)?;
         }
-        let response = review.response.ok_or("no response provided")?;
+        let mut response = review.response.ok_or("no response provided")?;
         if strict {
             check_uid(&self.uid, response.uid.as_deref())?;
         }
 
         let ReviewResult { status, message, .. } = response.result;
         if status == "Success" {
+            // Libraries such as Gson write every number of an untyped object as a float.
+            response.converted_objects.iter_mut().for_each(canonicalize_numbers);
             return Ok(response.converted_objects);
         }
         Err(if message.is_empty() { format!("response.result.status was '{status}', not 'Success'") } else { message })
@@ -105,7 +108,7 @@ mod tests {
         assert_eq!(verify(&request, reply_with_result(json!({"status": "Success"}))).unwrap(), [json!(1)]);
         // The older review version is accepted without a kind or uid.
         let request = new_request(&["v1beta1"]).unwrap();
-        let reply = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});
+        let reply = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2.0]}});
         assert_eq!(verify(&request, reply).unwrap(), [json!(2)]);
     }
 }

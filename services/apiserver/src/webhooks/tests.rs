@@ -65,6 +65,7 @@ async fn a_response_is_read_in_every_form_that_kubernetes_accepts() {
         ("chunked", chunked.into_bytes()),
         ("no length", format!("HTTP/1.0 200 OK\r\n\r\n{ALLOWED}").into_bytes()),
         ("another content type", http_response(201, "content-type: text/html\r\n", ALLOWED)),
+        ("obsolete headers", http_response(200, "x-folded: a\r\n b\r\nx-spaced : c\r\n", ALLOWED)),
         ("YAML", ok("---\nstatus:\n  allowed: true\n")),
         ("byte order mark", ok(&with_mark)),
         ("UTF-16", ok(with_mark.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())),
