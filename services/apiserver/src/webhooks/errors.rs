@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io;
 
-use rustls::CertificateError;
+use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::ServerName;
 
 /// Describes why a request to `address` got no response.
@@ -62,7 +62,7 @@ fn dial_message(kind: io::ErrorKind) -> Option<&'static str> {
 
 fn tls_message(error: &rustls::Error) -> String {
     let reason = match error {
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "certificate signed by unknown authority".to_owned()
         }
         rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
@@ -81,6 +81,12 @@ fn tls_message(error: &rustls::Error) -> String {
             | CertificateError::NotValidYet
             | CertificateError::NotValidYetContext { .. },
         ) => "certificate has expired or is not yet valid".to_owned(),
+        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
+        // The alert does not say what the server lacks, and this is the one cause that Go's client would not meet.
+        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+            return "remote error: tls: handshake failure (the server must offer AES-GCM or ChaCha20; CBC is refused)"
+                .to_owned();
+        }
         rustls::Error::InvalidMessage(_) => return "tls: first record does not look like a TLS handshake".to_owned(),
         other => return format!("tls: {other}"),
     };
@@ -99,6 +105,8 @@ mod tests {
         assert_eq!(message(io::Error::new(io::ErrorKind::InvalidData, unknown)), expected);
         let refused = message(io::ErrorKind::ConnectionRefused.into());
         assert_eq!(refused, "dial tcp 10.0.0.1:443: connect: connection refused");
+        let no_cipher = rustls::Error::AlertReceived(AlertDescription::HandshakeFailure);
+        assert!(message(io::Error::other(no_cipher)).contains("CBC is refused"));
         assert_eq!(message(io::Error::other("something else")), "something else");
     }
 }
