@@ -128,8 +128,11 @@ pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     if media_type(&request.content_type) == PROTOBUF {
         let unrecognized = |error: Error| codec::unrecognized(&kind.kind, &error, body);
         let envelope = protobuf::decode_envelope(body).map_err(unrecognized)?;
-        let mut value = if is_type_of(kind, &envelope.api_version, &envelope.kind) {
+        let mut value = if envelope.api_version == kind.api_version() && envelope.kind == kind.kind {
             protobuf::decode(&kind.schema, kind.ty, envelope.raw).map_err(unrecognized)?
+        } else if is_type_of(kind, &envelope.api_version, &envelope.kind) && !envelope.raw.is_empty() {
+            // The memory that a message needs is estimated from the type that it declares.
+            return Err(Status::bad_request("a protobuf body must declare its whole apiVersion and its kind"));
         } else {
             // The declared type determines the error.
             Value::Object(serde_json::Map::new())
@@ -201,6 +204,15 @@ pub(crate) fn wrong_type_message(kind: &Kind, api_version: &str, kind_name: &str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_protobuf_body_without_a_type_is_not_read_as_empty() {
+        let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
+        // An envelope with only a message, which has the name `a`.
+        let body = bytes::Bytes::from_static(b"k8s\0\x12\x05\x0a\x03\x0a\x01a");
+        let request = Request { content_type: PROTOBUF.to_owned(), body, ..Request::default() };
+        assert!(parse(&kind, &request).unwrap_err().message.starts_with("a protobuf body must declare"));
+    }
 
     /// kube-apiserver accepts and rejects the same types.
     #[test]
