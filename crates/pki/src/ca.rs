@@ -249,7 +249,7 @@ fn has_subject(subject: &X509Name<'_>, identity: &Identity) -> bool {
 
 /// The string values of subject attributes; `None` if one cannot be decoded.
 pub(crate) fn attribute_strings(attributes: Vec<&AttributeTypeAndValue<'_>>) -> Option<Vec<String>> {
-    attributes.into_iter().map(|attribute| attribute.as_str().ok().map(str::to_owned)).collect()
+    attributes.into_iter().map(|attribute| trireme_service::tls::decode_string(attribute.attr_value())).collect()
 }
 
 /// Whether the certificate has exactly the desired usage.

@@ -73,11 +73,8 @@ impl Request {
     /// # Errors
     /// The request is malformed, its signature does not match its key, or its subject cannot be decoded.
     pub fn parse(pem: &[u8]) -> Result<Self, Error> {
-        let (_, block) = x509_parser::pem::parse_x509_pem(pem).map_err(request_error)?;
-        if block.label != "CERTIFICATE REQUEST" {
-            return Err(request_error("PEM block type must be CERTIFICATE REQUEST"));
-        }
-        let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(request_error)?;
+        let der = Self::decode_pem(pem)?;
+        let (_, request) = X509CertificationRequest::from_der(&der).map_err(request_error)?;
         verify_signature(&request)?;
         let info = &request.certification_request_info;
         let read =
@@ -93,6 +90,18 @@ impl Request {
             subject: info.subject.as_raw().to_vec(),
             key: info.subject_pki.raw.to_vec(),
         })
+    }
+
+    /// The DER of the request in a PEM text, found as Go finds it. Whatever inspects a request must use this, or it
+    /// may see another block than the one that is signed.
+    ///
+    /// # Errors
+    /// The first well-formed block is not a request.
+    pub fn decode_pem(pem: &[u8]) -> Result<Vec<u8>, Error> {
+        match trireme_machinery::pem::blocks(&String::from_utf8_lossy(pem)).into_iter().next() {
+            Some(block) if block.label == "CERTIFICATE REQUEST" => Ok(block.contents),
+            _ => Err(request_error("PEM block type must be CERTIFICATE REQUEST")),
+        }
     }
 
     /// Adds Kubernetes' attribute for a user's UID to the subject.
@@ -441,6 +450,14 @@ GQ==
             let text = text.replace(" CERTIFICATE-", " CERTIFICATE REQUEST-");
             assert!(Request::parse(text.as_bytes()).is_err());
         }
+    }
+
+    /// An approver that is written in Go sees the same request.
+    #[test]
+    fn skips_a_malformed_block() {
+        let malformed = REQUEST.replace("END CERTIFICATE REQUEST", "END OTHER");
+        let text = malformed + include_str!("../testdata/p521.csr");
+        assert!(Request::parse(text.as_bytes()).unwrap().organizations.is_empty());
     }
 
     #[test]

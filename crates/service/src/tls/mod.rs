@@ -22,7 +22,7 @@ pub use ca_bundle::{CaBundle, accept_any_client, accept_any_server};
 pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
-pub use peer::Peer;
+pub use peer::{Peer, decode_string};
 pub use provider::provider;
 pub use reload::Reloading;
 pub use rustls::pki_types::CertificateDer;

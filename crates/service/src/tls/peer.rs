@@ -61,8 +61,9 @@ impl Peer {
     }
 }
 
-/// Decodes an attribute's string according to its type.
-fn decode_string(value: &Any<'_>) -> Option<String> {
+/// Decodes the string of a subject's attribute according to its type. Returns `None` if it is malformed.
+#[must_use]
+pub fn decode_string(value: &Any<'_>) -> Option<String> {
     if value.header.constructed() {
         return None;
     }

@@ -193,11 +193,11 @@ impl Plugin for CertificateSubjectRestriction {
 pub(super) fn subject_values(request: &Value, attribute: &Oid<'static>) -> Result<Vec<String>, String> {
     let request = request["spec"]["request"].as_str().unwrap_or_default();
     let pem = base64::engine::general_purpose::STANDARD.decode(request).map_err(|e| e.to_string())?;
-    let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).map_err(|e| e.to_string())?;
-    let (_, parsed) = X509CertificationRequest::from_der(&pem.contents).map_err(|e| e.to_string())?;
+    let der = trireme_pki::Request::decode_pem(&pem).map_err(|e| e.to_string())?;
+    let (_, parsed) = X509CertificationRequest::from_der(&der).map_err(|e| e.to_string())?;
     let subject = &parsed.certification_request_info.subject;
-    let values = subject.iter_by_oid(attribute).map(|value| value.as_str().map(str::to_owned));
-    values.collect::<Result<_, _>>().map_err(|e| e.to_string())
+    let values = subject.iter_by_oid(attribute).map(|value| trireme_service::tls::decode_string(value.attr_value()));
+    values.collect::<Option<_>>().ok_or_else(|| "the subject contains an invalid string".to_owned())
 }
 
 #[cfg(test)]
@@ -280,5 +280,6 @@ mod tests {
         // A certificate with this encoding would be accepted: see `trireme_service::tls::Peer`.
         let teletex = DnValue::TeletexString(TeletexString::try_from(MASTERS).unwrap());
         assert_eq!(validate(teletex).await.unwrap_err().code(), 403);
+        assert!(validate(DnValue::TeletexString(TeletexString::try_from("dev_ops").unwrap())).await.is_ok());
     }
 }

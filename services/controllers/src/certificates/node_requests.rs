@@ -36,8 +36,8 @@ pub(super) fn has_only_node_names(request: &Request, nodes: &[Arc<Node>]) -> boo
 /// Whether a request's subject has only the common name that was validated. The signer copies the whole subject, and
 /// some clients accept any common name as a host name.
 pub(super) fn has_one_common_name(pem: &[u8]) -> bool {
-    let Ok((_, block)) = x509_parser::pem::parse_x509_pem(pem) else { return false };
-    X509CertificationRequest::from_der(&block.contents)
+    let Ok(der) = Request::decode_pem(pem) else { return false };
+    X509CertificationRequest::from_der(&der)
         .is_ok_and(|(_, request)| request.certification_request_info.subject.iter_common_name().count() == 1)
 }
 
