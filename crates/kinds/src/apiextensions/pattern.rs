@@ -19,7 +19,15 @@ impl Pattern {
 
     /// Whether a string matches. An invalid pattern matches everything.
     pub(crate) fn matches(&self, text: &str) -> bool {
-        self.0.is_empty() || trireme_cel::pattern(&self.0).ok().is_none_or(|regex| regex.is_match(text))
+        if self.0.is_empty() {
+            return true;
+        }
+
+        match trireme_cel::pattern(&self.0) {
+            Ok(regex) => regex.is_match(text),
+            // Releases up to 0.1.4 have stored definitions whose patterns only Rust's syntax allows. Those still apply.
+            Err(_) => regex::Regex::new(&self.0).ok().is_none_or(|regex| regex.is_match(text)),
+        }
     }
 }
 
@@ -37,5 +45,12 @@ mod tests {
         let invalid = Pattern("(".to_owned());
         assert!(invalid.error().is_some_and(|error| error.starts_with("error parsing regexp: ")));
         assert!(invalid.matches("anything"));
+    }
+
+    #[test]
+    fn a_stored_pattern_that_go_rejects_still_applies() {
+        let stored = Pattern(r"^\u0041$".to_owned());
+        assert!(stored.error().is_some());
+        assert!(stored.matches("A") && !stored.matches("B"));
     }
 }
