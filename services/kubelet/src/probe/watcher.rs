@@ -203,11 +203,15 @@ impl Watcher {
         let seconds = |value: Option<i32>, default: u64| {
             Duration::from_secs(value.filter(|value| *value > 0).map_or(default, |value| value.unsigned_abs().into()))
         };
-        tokio::time::sleep(self.initial_delay()).await;
-        let mut ticks = tokio::time::interval(seconds(self.probe.period_seconds, 10));
+        let period = seconds(self.probe.period_seconds, 10);
+        let timeout = seconds(self.probe.timeout_seconds, 1);
+
+        tokio::time::sleep(self.until_age(seconds(self.probe.initial_delay_seconds, 0))).await;
+        self.wait_out_first_period(period, timeout).await;
+
+        let mut ticks = tokio::time::interval(period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut streak = Streak::default();
-        let timeout = seconds(self.probe.timeout_seconds, 1);
         let mut is_starting = self.kind == Kind::Readiness
             && self.probe.success_threshold <= Some(1)
             && ticks.period() > EARLY_PROBE_INTERVAL * EARLY_PROBES;
@@ -220,6 +224,19 @@ impl Watcher {
                 ticks.reset_immediately();
             }
         }
+    }
+
+    /// Delays the first probe that can kill the container until one period after its start. Upstream's ticker starts
+    /// just before the container, which therefore has about `failureThreshold` whole periods to come up.
+    async fn wait_out_first_period(&self, period: Duration, timeout: Duration) {
+        if self.kind == Kind::Readiness || self.until_age(period).is_zero() {
+            return;
+        }
+        // A container that is up already need not wait. This attempt is not counted.
+        if self.kind == Kind::Startup && self.prober.attempt(timeout).await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(self.until_age(period)).await;
     }
 
     /// Whether a container that has just started needed only a moment to become ready. These attempts are not counted.
@@ -257,11 +274,10 @@ impl Watcher {
         }
     }
 
-    fn initial_delay(&self) -> Duration {
-        let delay =
-            Duration::from_secs(self.probe.initial_delay_seconds.unwrap_or_default().max(0).unsigned_abs().into());
+    /// The time until the container has run for `target`.
+    fn until_age(&self, target: Duration) -> Duration {
         let age = Timestamp::now().as_nanosecond() - i128::from(self.started_at);
-        delay.saturating_sub(Duration::from_nanos(u64::try_from(age).unwrap_or_default()))
+        target.saturating_sub(Duration::from_nanos(u64::try_from(age).unwrap_or_default()))
     }
 
     /// Whether the check succeeded, or `None` if it could not be run.

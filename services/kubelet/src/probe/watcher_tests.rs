@@ -156,3 +156,32 @@ async fn a_container_that_needs_a_moment_does_not_wait_a_whole_period() {
     }
     assert_eq!(events.0.lock().unwrap().len(), 1);
 }
+
+/// With one allowed failure and a period of ten seconds, Kubernetes' kubelet kills a container after ten seconds.
+#[tokio::test]
+async fn no_probe_kills_a_container_in_its_first_period() {
+    for kind in [Kind::Liveness, Kind::Startup] {
+        let (sender, outcomes) = std::sync::mpsc::channel();
+        let script = vec![Err(Failure::Failed("no".into())), Err(Failure::Failed("no".into()))];
+        let events = Arc::new(RecordedEvents::default());
+        let started = Instant::now();
+        let watcher = Watcher {
+            pod: Arc::default(),
+            container: "c".into(),
+            container_id: "id".into(),
+            kind,
+            probe: Probe { period_seconds: Some(1), failure_threshold: Some(1), ..Probe::default() },
+            started_at: Timestamp::now().as_nanosecond().try_into().unwrap(),
+            prober: Box::new(Script(Arc::new(Mutex::new(script.into_iter())))),
+            events: events.clone(),
+            report: Arc::new(move |outcome: Outcome| sender.send(outcome.success).unwrap()),
+            observer: None,
+        };
+
+        watcher.run().await;
+
+        assert!(started.elapsed() > Duration::from_millis(900), "{kind:?}");
+        assert_eq!(outcomes.try_iter().collect::<Vec<_>>(), [false], "{kind:?}");
+        assert_eq!(events.0.lock().unwrap().len(), 1, "{kind:?}");
+    }
+}
