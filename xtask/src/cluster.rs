@@ -49,6 +49,7 @@ impl Cluster {
         let down = r#"output=$("$1" down --state-dir "$2/state" 2>&1) && rm -rf "$2" || echo "$output" >&2"#;
         let cluster = Self { _watchdog: Watchdog::new(down, [&binary, directory.path()])?, directory };
         let mut up = command(&binary);
+        crate::test::environment::clean(&mut up);
         up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state_dir()).args(arguments);
         up.env("PATH", env::join_paths(binaries.iter().map(GoBinary::directory).chain(search_path()))?);
         let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -4,6 +4,7 @@ mod binaries;
 mod budgets;
 mod cgroup;
 mod e2e_list;
+pub(crate) mod environment;
 mod nextest;
 mod selection;
 pub(crate) mod slow;
@@ -199,8 +200,13 @@ pub(crate) fn e2e(arguments: &[String]) -> anyhow::Result<()> {
     nextest::list_binaries()?;
     let mut tests = nextest::select(nextest::Profile::E2e, nextest::E2E);
     tests.command.args(arguments);
+
     // The bare-machine test downloads packages, and creates its own namespaces.
-    if arguments.iter().any(|argument| argument == "bare") { tests.run() } else { tests.run_isolated() }
+    if arguments.iter().any(|argument| argument == "bare") {
+        environment::restore_proxies(&mut tests.command);
+        return tests.run();
+    }
+    tests.run_isolated()
 }
 
 /// `cargo xtask reference`: the tests that compare the generated pages with the code write them instead.

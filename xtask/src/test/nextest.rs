@@ -4,7 +4,7 @@ use std::{fs, io::ErrorKind, path::PathBuf, process::Command};
 
 use anyhow::Context as _;
 
-use super::tally;
+use super::{environment, tally};
 use crate::{
     build, docker, netns, paths,
     run::{self, cargo, command, output},
@@ -133,6 +133,7 @@ pub(super) fn kind(arguments: &[String]) -> anyhow::Result<()> {
 
 fn configure(mut nextest: Command, profile: Profile, filter: &str) -> Tests {
     let (profile, threads) = profile.settings();
+    environment::clean(&mut nextest);
     nextest.args(["nextest", "run", "--no-fail-fast", "--no-tests=fail", "-E", filter]);
     // As variables, so that the user's arguments override them.
     nextest.env("NEXTEST_PROFILE", profile).env("NEXTEST_TEST_THREADS", threads.to_string());

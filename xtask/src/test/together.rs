@@ -50,6 +50,7 @@ impl Group {
         // A file, because a server that a failed test has left behind would hold a pipe open.
         let log = tempfile::NamedTempFile::new()?;
         let mut harness = command("timeout");
+        super::environment::clean(&mut harness);
         harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&binary.path);
         harness.arg(format!("--test-threads={THREADS}")).arg("--exact").args(&tests);
         harness.current_dir(&binary.directory).env("CARGO_MANIFEST_DIR", &binary.directory);

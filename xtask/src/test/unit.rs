@@ -13,7 +13,7 @@ use anyhow::{bail, ensure};
 
 use super::{
     binaries::{self, Binary},
-    in_parallel, slow,
+    environment, in_parallel, slow,
     tally::{self, Finished},
     together,
 };
@@ -113,6 +113,7 @@ fn run_test(binary: &Binary, test: &str) -> anyhow::Result<()> {
     // A file, because a server that a failed test has left behind would hold a pipe open.
     let log = tempfile::NamedTempFile::new()?;
     let mut harness = command("timeout");
+    environment::clean(&mut harness);
     harness.args(["--foreground", "--verbose", TIMEOUT]).arg(&binary.path).args(["--exact", "--nocapture", test]);
     harness.current_dir(&binary.directory).env("CARGO_MANIFEST_DIR", &binary.directory);
     harness.env("TRIREME_BIN", build::tested_binaries()).stdin(Stdio::null());

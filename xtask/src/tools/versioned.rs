@@ -129,7 +129,8 @@ impl Tool {
     }
 
     fn is_compatible(&self, binary: &Path) -> bool {
-        let output = command(binary).args(self.version_arguments).output();
+        // Some wrappers of kubectl contact the current cluster even for `version --client`.
+        let output = command(binary).args(self.version_arguments).env("KUBECONFIG", "/dev/null").output();
         output.is_ok_and(|output| self.accepts(&String::from_utf8_lossy(&output.stdout)))
     }
 
