@@ -79,8 +79,8 @@ class Cluster:
     def apply(self, manifest: str | Path, options: str = "") -> None:
         self.kubectl(f"apply {options} -f -", manifest.read_text() if isinstance(manifest, Path) else manifest)
 
-    def patch(self, resource: str, patch: object) -> None:
-        self.kubectl(f"patch {resource} --type=merge --patch {shlex.quote(json.dumps(patch))}")
+    def patch(self, resource: str, patch: object, kind: str = "merge") -> None:
+        self.kubectl(f"patch {resource} --type={kind} --patch {shlex.quote(json.dumps(patch))}")
 
     def get(self, resource: str, jsonpath: str) -> str:
         return self.kubectl(f"get {resource} -o {shlex.quote(f'jsonpath={jsonpath}')}")

@@ -10,6 +10,8 @@ from pathlib import Path
 import oci
 from registry import Registry
 
+# ldd does not list it for a binary that loads no library.
+LOADER = "/lib64/ld-linux-x86-64.so.2"
 USERS = {"root": 0, "postgres": 26, "nonroot": 65532, "nobody": 65534}
 
 
@@ -53,7 +55,7 @@ def libraries(binaries: Iterable[Path]) -> list[oci.Entry]:
     """The host's shared libraries that these binaries load."""
     # ldd fails for a static binary, which needs none.
     report = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
-    paths = set(re.findall(r"\s(/(?:usr/)?lib\S+) \(0x", report))
+    paths = {LOADER, *re.findall(r"\s(/(?:usr/)?lib\S+) \(0x", report)}
     return [executable(path, Path(path)) for path in sorted(paths)]
 
 

@@ -16,6 +16,7 @@ GATEWAY_API = GoModule("sigs.k8s.io/gateway-api", "v1.5.1")
 CONFORMANCE = GoModule("sigs.k8s.io/gateway-api/conformance", GATEWAY_API.version)
 
 PROFILES = ["GATEWAY-HTTP", "GATEWAY-GRPC", "GATEWAY-TLS"]
+FURTHER_PORTS = [8080, 8443, 8883]
 
 GATEWAY_CLASS = """
 apiVersion: gateway.networking.k8s.io/v1
@@ -63,20 +64,28 @@ def an_ingress_is_served(cluster: Cluster) -> None:
     cluster.kubectl("delete ingress web")
 
 
-def the_gateway_api_conformance_tests_pass(cluster: Cluster) -> None:
-    # A Gateway's listeners must have the ports of Traefik's entry points, and the tests choose the protocols.
+def configure_for_the_tests(cluster: Cluster) -> None:
     resource = "-n traefik deployment traefik"
     arguments = json.loads(cluster.get(resource, "{.spec.template.spec.containers[0].args}"))
+
+    # A Gateway's listeners must have the ports of Traefik's entry points, and the tests choose the protocols.
     arguments.remove("--entrypoints.websecure.http.tls=true")
-    ports = [8080, 8443, 8883]
-    arguments += ["--entrypoints.traefik.address=:9000", *(f"--entrypoints.p{n}.address=:{n}" for n in ports)]
     arguments.remove("--entrypoints.traefik.address=:8080")
+    arguments.append("--entrypoints.traefik.address=:9000")
+    arguments += [f"--entrypoints.p{port}.address=:{port}" for port in FURTHER_PORTS]
+    # By default, Traefik reports a route as accepted up to two seconds before it serves it. A test of TLSRoute that
+    # connects in between waits for a greeting forever.
+    arguments.append("--providers.providersthrottleduration=0s")
+
     container = {"name": "traefik", "args": arguments, "readinessProbe": {"httpGet": {"port": 9000}}}
-    patch = {"spec": {"template": {"spec": {"containers": [container]}}}}
-    cluster.kubectl(f"patch {resource} --patch '{json.dumps(patch)}'")
-    patch = {"spec": {"ports": [{"name": f"p{port}", "port": port} for port in ports]}}
-    cluster.kubectl(f"-n traefik patch service traefik --patch '{json.dumps(patch)}'")
+    cluster.patch(resource, {"spec": {"template": {"spec": {"containers": [container]}}}}, "strategic")
+    ports = [{"name": f"p{port}", "port": port} for port in FURTHER_PORTS]
+    cluster.patch("-n traefik service traefik", {"spec": {"ports": ports}}, "strategic")
     cluster.wait_for_deployments("traefik")
+
+
+def the_gateway_api_conformance_tests_pass(cluster: Cluster) -> None:
+    configure_for_the_tests(cluster)
 
     # The tests read the optional features that Traefik supports from the GatewayClass.
     log = cluster.logs / "conformance.txt"

@@ -24,7 +24,6 @@ import io.javaoperatorsdk.operator.api.reconciler.UpdateControl;
 import io.javaoperatorsdk.operator.api.reconciler.Workflow;
 import io.javaoperatorsdk.operator.api.reconciler.dependent.Dependent;
 import io.javaoperatorsdk.operator.processing.dependent.kubernetes.CRUDKubernetesDependentResource;
-import java.time.Duration;
 import java.util.Map;
 
 /** Keeps a ConfigMap, a Deployment and a Service for each Site, as dependent resources. */
@@ -35,7 +34,6 @@ public class SiteOperator {
     var election = new LeaderElectionConfiguration("site-operator", "default", POD);
     var operator = new Operator(options -> options.withLeaderElectionConfiguration(election));
     operator.register(new SiteReconciler());
-    operator.installShutdownHook(Duration.ofSeconds(5));
     operator.start();
     Thread.currentThread().join();
   }
