@@ -1,16 +1,35 @@
-"""Argo Rollouts, from its install.yaml, with its kubectl plugin and the canary of its guide "Getting Started"."""
+"""Argo Rollouts, from its install.yaml, with the canary of its guide "Getting Started" and its end-to-end tests."""
 
+import shutil
 from pathlib import Path
 
+from programs import go_tests
 from programs.cluster import ECHO_IMAGE, Cluster, eventually, expect
-from programs.images import Images
+from programs.images import Images, executable, libraries
 from programs.program import Program
-from programs.sources import GoModule
+from programs.sources import GoModule, tool, web_server
 
 MODULE = GoModule("github.com/argoproj/argo-rollouts", "v1.10.0")
 
 ROLLOUT = "rollout rollouts-demo"
 PODS = "pods --selector app=rollouts-demo"
+
+# The other suites need a service mesh, an ingress controller, a cloud, or a controller that runs on the host.
+SUITES = ["Analysis", "BlueGreen", "Canary", "Experiment", "Functional", "Rollback"]
+EXCLUDED_TESTS = [
+    # These send requests to the internet.
+    "TestAnalysisWithArgs",
+    "TestAnalysisWithSecret",
+    "TestCanaryInconclusiveBackgroundAnalysis",
+    "TestMultipleAnalysis",
+    # It needs a controller that runs on the host.
+    "TestControllerMetrics",
+]
+TEST_IMAGES = [
+    "library/alpine:3.8",
+    "library/nginx:1.19-alpine",
+    *(f"argoproj/rollouts-demo:{color}" for color in ["blue", "green", "red", "yellow"]),
+]
 
 ANALYSIS = f"""
 apiVersion: argoproj.io/v1alpha1
@@ -33,14 +52,26 @@ def plugin() -> Path:
     return MODULE.build("./cmd/kubectl-argo-rollouts", "kubectl-argo-rollouts")
 
 
+def end_to_end_tests() -> Path:
+    return MODULE.build("./test/e2e", "e2e.test", test=True)
+
+
 def prepare(images: Images) -> None:
     controller = MODULE.build("./cmd/rollouts-controller", "rollouts-controller")
     images.add_binary("quay.io/argoproj/argo-rollouts:latest", controller, "/bin/rollouts-controller", user="999")
     plugin()
 
+    end_to_end_tests()
+    binaries = {"sh": Path(tool("sh")), "sleep": Path(tool("sleep")), "web-server": web_server()}
+    entries = [*(executable(f"/bin/{name}", path) for name, path in binaries.items()), *libraries(binaries.values())]
+    for name in TEST_IMAGES:
+        images.add(f"docker.io/{name}", entries, ["/bin/web-server"], user="0")
+
 
 def install(cluster: Cluster) -> None:
     cluster.kubectl("create namespace argo-rollouts")
+    # Some of its tests route traffic with these kinds.
+    cluster.kubectl(f"apply --server-side -f {MODULE.directory / 'test/e2e/crds'}")
     cluster.apply(MODULE.directory / "manifests/install.yaml", "-n argo-rollouts --server-side")
     cluster.wait_for_deployments("argo-rollouts")
 
@@ -95,6 +126,24 @@ def a_restart_evicts_every_pod(cluster: Cluster) -> None:
     cluster.wait_for(ROLLOUT, "{.status.phase} {.status.availableReplicas}", "Healthy 5")
 
 
+def start_suite(cluster: Cluster, suite: str) -> go_tests.Run:
+    """Starts a suite in its own namespace."""
+    namespace = suite.lower()
+    kubeconfig = cluster.directory / f"{namespace}.kubeconfig"
+    shutil.copyfile(cluster.environment["KUBECONFIG"], kubeconfig)
+    cluster.kubectl(f"create namespace {namespace}")
+    cluster.kubectl(f"config --kubeconfig={kubeconfig} set-context --current --namespace={namespace}")
+
+    selection = [f"-test.run=^Test{suite}Suite$", f"-test.skip=/^({'|'.join(EXCLUDED_TESTS)})$"]
+    environment = cluster.environment | {"KUBECONFIG": str(kubeconfig), "E2E_INSTANCE_ID": ""}
+    directory = MODULE.directory / "test/e2e"
+    return go_tests.start([end_to_end_tests(), *selection], directory, environment, cluster.logs / f"{namespace}.txt")
+
+
+def its_end_to_end_tests_pass(cluster: Cluster) -> None:
+    go_tests.expect_success([start_suite(cluster, suite) for suite in SUITES])
+
+
 PROGRAM = Program(
     MODULE.version,
     prepare,
@@ -105,5 +154,6 @@ PROGRAM = Program(
         a_canary_is_aborted_and_undone,
         an_analysis_runs_a_job,
         a_restart_evicts_every_pod,
+        its_end_to_end_tests_pass,
     ],
 )

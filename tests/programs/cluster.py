@@ -125,3 +125,5 @@ class Cluster:
         for line in (self.logs / "pods.txt").read_text().splitlines():
             namespace, pod, *_ = line.split()
             save(f"{namespace}_{pod}.log", f"-n {namespace} logs {pod} --all-containers --ignore-errors")
+            if "ago)" in line:  # It has restarted.
+                save(f"{namespace}_{pod}.previous.log", f"-n {namespace} logs {pod} --previous")

@@ -62,7 +62,7 @@ class GoModule:
             output = Path(scratch) / name
             linker_flags = " ".join(["-s -w", *(f"-X {variable}" for variable in variables)])
             flags = [f"-modfile={self._copy_go_mod(Path(scratch))}", f"-ldflags={linker_flags}", *GO_COMPILER_FLAGS]
-            verb = ["test", "-c", "-vet=off"] if test else ["build"]
+            verb = ["test", "-c", "-vet=off", "-tags=e2e"] if test else ["build"]
             self._go(*verb, *flags, "-o", output, package, directory=self.directory)
             output.rename(binary)
         return binary
@@ -98,6 +98,14 @@ def conda(package: str, version: str) -> Path:
         options = ["--quiet", "--yes", "--channel=conda-forge", f"--prefix={prefix}"]
         subprocess.run([tool("micromamba"), "create", *options, f"{package}={version}"], check=True)
     return prefix / "bin"
+
+
+def web_server() -> Path:
+    """Builds web-server.go."""
+    binary = CACHE / "web-server"
+    command = [tool("go"), "build", *GO_COMPILER_FLAGS, "-o", str(binary), "web-server.go"]
+    subprocess.run(command, cwd=Path(__file__).parent, env=os.environ | GO_ENVIRONMENT, check=True)
+    return binary
 
 
 def kube_rs_example() -> Path:

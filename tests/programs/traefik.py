@@ -2,9 +2,9 @@
 
 import json
 import re
-import subprocess
 from pathlib import Path
 
+from programs import go_tests
 from programs.cluster import Cluster, eventually, expect, http_get
 from programs.images import Images
 from programs.program import Program
@@ -88,17 +88,9 @@ def the_gateway_api_conformance_tests_pass(cluster: Cluster) -> None:
     configure_for_the_tests(cluster)
 
     # The tests read the optional features that Traefik supports from the GatewayClass.
+    command = [str(conformance_tests()), "-gateway-class=traefik", f"-conformance-profiles={','.join(PROFILES)}"]
     log = cluster.logs / "conformance.txt"
-    options = ["-test.v", "-gateway-class=traefik", f"-conformance-profiles={','.join(PROFILES)}"]
-    with log.open("w") as output:
-        command = [conformance_tests(), *options]
-        status = subprocess.run(command, env=cluster.environment, stdout=output, stderr=output, check=False).returncode
-
-    results = re.findall(r"^    --- (\w+): TestConformance/(\w+) ", log.read_text(), re.MULTILINE)
-    passed = [test for result, test in results if result == "PASS"]
-    failed = [test for result, test in results if result == "FAIL"]
-    print(f"         {len(passed)} tests passed, and {len(results) - len(passed) - len(failed)} do not apply")
-    expect(status == 0 and passed, f"failed: {', '.join(failed) or 'the setup'}; see {log}")
+    go_tests.expect_success([go_tests.start(command, cluster.directory, cluster.environment, log)])
 
 
 PROGRAM = Program(f"v{VERSION}", prepare, install, [an_ingress_is_served, the_gateway_api_conformance_tests_pass])
