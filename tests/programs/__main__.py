@@ -67,7 +67,7 @@ def run(name: str, arguments: argparse.Namespace) -> Result:
         if arguments.build_only:
             return Result(skip_reason="--build-only")
 
-        command = [sources.CHECKOUT / ".config/isolate.sh", sys.executable, "-B", "-m", "programs", name]
+        command = [str(sources.CHECKOUT / ".config/isolate.sh"), sys.executable, "-B", "-m", "programs", name]
         options = [f"--inside={work}", f"--trireme={arguments.trireme}", *(["--hold"] if arguments.hold else [])]
         with subprocess.Popen([*command, *options]) as child:
             try:

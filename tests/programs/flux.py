@@ -63,7 +63,7 @@ def edit(file: Path, pattern: str, replacement: str) -> None:
 
 
 def install(cluster: Cluster) -> None:
-    """Does what `flux install --components=source-controller,kustomize-controller` does."""
+    """Applies the manifests from which `flux install` is built, for these two controllers only."""
     manifests = cluster.directory / "manifests"
     shutil.copytree(FLUX.directory / "manifests", manifests)
     edit(manifests / "install/kustomization.yaml", rf"  - \.\./bases/(?!{'|'.join(CONTROLLERS)}).*\n", "")
@@ -73,6 +73,7 @@ def install(cluster: Cluster) -> None:
         for suffix, source in [("crds", "config/crd"), ("deployment", "config/manager")]:
             (base / f"{name}.{suffix}.yaml").write_text(cluster.kubectl(f"kustomize {module.directory / source}"))
         edit(base / "kustomization.yaml", r"https://\S+/", "")
+        # There is no notification controller.
         edit(base / "patch.yaml", r"--events-addr=\S+", "--events-addr=")
 
     cluster.kubectl(f"apply --server-side -k {manifests / 'install'}")

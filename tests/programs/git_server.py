@@ -15,8 +15,9 @@ def git(repository: Path, *arguments: str, stdin: bytes = b"") -> bytes:
 
 def commit(repository: Path, files: dict[str, str]) -> str:
     """Replaces all files of the branch `main`, and returns the commit's ID."""
-    repository.mkdir(exist_ok=True)
-    git(repository, "init", "--quiet", "--initial-branch=main")
+    if not repository.exists():
+        repository.mkdir()
+        git(repository, "init", "--quiet", "--initial-branch=main")
     git(repository, "rm", "--quiet", "--ignore-unmatch", "*")
     for name, content in files.items():
         (repository / name).write_text(content)

@@ -28,8 +28,8 @@ def prepare(images: Images) -> None:
     extensions = Path("/usr/lib", sysconfig.get_config_var("MULTIARCH"), "xtables")
     entries = [executable(f"/bin/{name}", path) for name, path in tools.items()]
     entries += [*tree(extensions), *libraries([*tools.values(), *extensions.iterdir()])]
-    for command in ["iptables", "ip6tables"]:
-        entries += [oci.symlink(f"bin/{command}{suffix}", "xtables-nft-multi") for suffix in ["", "-save", "-restore"]]
+    for name in ["iptables", "ip6tables"]:
+        entries += [oci.symlink(f"bin/{name}{suffix}", "xtables-nft-multi") for suffix in ["", "-save", "-restore"]]
     entries.append(oci.file("etc/iproute2/rt_tables", b""))
     entries.append(executable("/bin/kube-router", MODULE.build("./cmd/kube-router", "kube-router")))
 

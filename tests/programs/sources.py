@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-CACHE = Path(os.environ.get("TRIREME_CACHE", Path.home() / ".cache/trireme")) / "programs"
+CACHE = Path(os.environ.get("TRIREME_CACHE", Path.home() / ".cache/trireme")).resolve() / "programs"
 
 GO_ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "-mod=mod -buildvcs=false", "GOGC": "400", "GOWORK": "off"}
 # The checks put no load on the programs, so only the standard library is optimized. That shortens the builds.
