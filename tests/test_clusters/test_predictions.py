@@ -98,7 +98,7 @@ def test_a_self_signed_server_and_a_client_certificate_of_version_1_are_accepted
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         cluster = {"server": f"https://127.0.0.1:{server.server_port}", "certificate-authority": "crt"}
-        for key, expected in [("ann.key", "404"), ("key", "does not match the client key")]:
+        for key, expected in [("ann.key", "404"), ("key", "the key does not match the certificate")]:
             config = {
                 "current-context": "c",
                 "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],

@@ -90,9 +90,13 @@ fn certified_key(cert_path: &Path, cert: &[u8], key_path: &Path, key: &[u8]) -> 
 
     // rustls checks that the key belongs to the certificate, but cannot read every certificate that Go can.
     let leaf = Leaf::parse(&chain[0]).map_err(|error| invalid(cert_path, format!("invalid certificate: {error}")))?;
-    let checked = CertifiedKey::from_der(vec![leaf.copy], key, &provider())
-        .map_err(|error| invalid(key_path, error.to_string()))?;
-    Ok(CertifiedKey::new(chain, checked.key))
+    match CertifiedKey::from_der(vec![leaf.copy], key, &provider()) {
+        Ok(checked) => Ok(CertifiedKey::new(chain, checked.key)),
+        Err(rustls::Error::InconsistentKeys(_)) => {
+            Err(invalid(key_path, "the key does not match the certificate".to_owned()))
+        }
+        Err(error) => Err(invalid(key_path, error.to_string())),
+    }
 }
 
 struct Resolver(Arc<Reloading<CertifiedKey>>);
