@@ -32,6 +32,8 @@ def test_any_checkpoint_comes_back_after_random_changes(seed):
         saved = {}
         for number, (name, target) in enumerate([("a", "a"), ("b", "a"), ("c", "b"), ("d", "c")]):
             change(cluster, f"{seed}{name}", 30, f"Before{name}")
+            # The API server registers a new group within a second, and would do so after the reset too.
+            until(lambda: are_groups_registered(cluster))
             saved[name] = everything(cluster)
             cluster.checkpoint(name)
             change(cluster, f"{seed}{number}", 60, f"After{name}")
@@ -40,6 +42,12 @@ def test_any_checkpoint_comes_back_after_random_changes(seed):
             assert not cluster.reset(target, dry_run=True)["status"]["changes"]
         for path, informer in informers.items():
             until(lambda path=path, informer=informer: informer.agrees(cluster, path))
+
+
+def are_groups_registered(cluster):
+    definitions = items(cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
+    services = items(cluster, "/apis/apiregistration.k8s.io/v1/apiservices")
+    return {crd["spec"]["group"] for crd in definitions} <= {service["spec"].get("group") for service in services}
 
 
 def test_a_dry_run_lists_the_differences_and_changes_nothing(trireme):
