@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 import trireme as package
-from support import BINARY, CONFIG_MAPS, DEFAULT, Informer, create, kubectl, names, run, service_account, until
+from support import BINARY, CONFIG_MAPS, DEFAULT, POD, Informer, create, kubectl, names, run, service_account, until
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
@@ -127,3 +127,36 @@ def test_only_a_list_that_allows_it_is_stale(trireme, operator):
         assert "new" in names(operator, CONFIG_MAPS)
     with pytest.raises(package.ApiError, match="needs a revision"), trireme.fault("StaleList", operator.user):
         pass
+
+
+def test_a_lost_response_creates_no_duplicate_of_a_pod_that_admission_renames(trireme):
+    group = "/apis/admissionregistration.k8s.io/v1"
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]}
+    rename = '[JSONPatch{op: "replace", path: "/metadata/generateName", value: "team-"}]'
+    policy = {
+        "reinvocationPolicy": "Never",
+        "matchConstraints": {"resourceRules": [rule]},
+        "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": rename}}],
+    }
+    create(trireme, f"{group}/mutatingadmissionpolicies", "rename", spec=policy)
+    create(trireme, f"{group}/mutatingadmissionpolicybindings", "rename", spec={"policyName": "rename"})
+    probe = {"metadata": {"generateName": "p-"}, "spec": POD}
+    until(lambda: trireme.request("POST", f"{DEFAULT}/pods?dryRun=All", probe)["metadata"]["generateName"] == "team-")
+
+    labels = {"app": "web"}
+    spec = {
+        "replicas": 3,
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": POD},
+    }
+    controller = "system:serviceaccount:kube-system:replicaset-controller"
+    # The controller does not see its Pods, so only the responses can tell it that they exist.
+    with (
+        trireme.fault("HoldEvents", "system:kube-controller-manager", resources=["pods"]),
+        trireme.fault("CommitThenFail", controller, verbs=["create"], resources=["pods"]) as lost,
+    ):
+        create(trireme, "/apis/apps/v1/namespaces/default/replicasets", "web", spec=spec)
+        until(lambda: trireme.request("GET", lost)["status"]["injected"] >= 3)
+        time.sleep(1)
+        pods = names(trireme, f"{DEFAULT}/pods")
+    assert len(pods) == 3 and all(name.startswith("team-") for name in pods), pods
