@@ -24,6 +24,8 @@ EXCLUDED_TESTS = [
     "TestMultipleAnalysis",
     # It needs a controller that runs on the host.
     "TestControllerMetrics",
+    # It reads a selector once, while each reconciliation switches that selector to the canary and back.
+    "TestCanaryScaleDownOnAbort",
 ]
 TEST_IMAGES = [
     "library/alpine:3.8",

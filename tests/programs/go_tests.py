@@ -33,7 +33,7 @@ def expect_success(runs: Sequence[Run]) -> None:
     output = "".join(run.log.read_text() for run in runs)
     results = re.findall(r"^    --- (\w+): \w+/(\w+) ", output, re.MULTILINE)
     counts = Counter(result for result, _ in results)
-    print(f"         {counts['PASS']} tests passed, {counts['FAIL']} failed, {counts['SKIP']} skipped themselves")
+    print(f"         {counts['PASS']} tests passed, {counts['FAIL']} failed, {counts['SKIP']} skipped")
 
     failed_tests = ", ".join(test for result, test in results if result == "FAIL")
     expect(not failed_runs, f"{failed_tests or 'the setup'}; see {', '.join(str(run.log) for run in failed_runs)}")

@@ -16,6 +16,8 @@ GATEWAY_API = GoModule("sigs.k8s.io/gateway-api", "v1.5.1")
 CONFORMANCE = GoModule("sigs.k8s.io/gateway-api/conformance", GATEWAY_API.version)
 
 PROFILES = ["GATEWAY-HTTP", "GATEWAY-GRPC", "GATEWAY-TLS"]
+# If several rules have the same backend, this Traefik applies the backend filters of the last one to all of them.
+EXCLUDED_TEST = "HTTPRouteBackendRequestHeaderModifier"
 FURTHER_PORTS = [8080, 8443, 8883]
 
 GATEWAY_CLASS = """
@@ -89,6 +91,7 @@ def the_gateway_api_conformance_tests_pass(cluster: Cluster) -> None:
 
     # The tests read the optional features that Traefik supports from the GatewayClass.
     command = [str(conformance_tests()), "-gateway-class=traefik", f"-conformance-profiles={','.join(PROFILES)}"]
+    command.append(f"-skip-tests={EXCLUDED_TEST}")
     log = cluster.logs / "conformance.txt"
     go_tests.expect_success([go_tests.start(command, cluster.directory, cluster.environment, log)])
 
