@@ -144,3 +144,15 @@ fn a_joined_machine_adds_its_choices_to_the_clusters() -> anyhow::Result<()> {
     fs::write("/etc/cni/net.d/other.conflist", network.to_string())?;
     wait_until(true)
 }
+
+#[test]
+fn up_does_not_wait_for_the_account_of_a_disabled_controller() -> anyhow::Result<()> {
+    let arguments = "--only store,apiserver,controllers --nodes 0 --set controllers.controllers=*,-serviceaccount";
+    let cluster = Cluster::new(without_add_ons(arguments))?;
+
+    let output = cluster.start()?;
+
+    assert!(!output.contains("serviceaccount/default"), "{output}");
+    assert_eq!(cluster.kubectl("get serviceaccounts -o name")?.ok()?, "");
+    Ok(())
+}

@@ -9,11 +9,13 @@ const PATH: &str = "/api/v1/namespaces/default/serviceaccounts/default";
 /// A controller worker creates it after acquiring the namespace's shard, which can take a minute on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Its controller may be disabled, so a missing account is only a warning. A cluster that has started once with all its
-/// components and a node is not checked again.
+/// A cluster that has started once with all its components and a node is not checked again. The rest of a cluster works
+/// without the account, so its absence is only a warning.
 pub(super) async fn wait(api: &AdminClient, startup: &Startup, started: &[&str]) {
     let has_controllers = startup.selection.has("apiserver") && startup.selection.has("controllers");
-    if startup.cluster.was_up || !has_controllers {
+    // The user's own list may leave out the controller that creates the account.
+    let has_own_list = startup.spec.setting("controllers", "controllers").is_some();
+    if startup.cluster.was_up || !has_controllers || has_own_list {
         return;
     }
 
