@@ -9,14 +9,11 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 # It only ends a check that hangs, so it must hold on a busy machine.
 TIMEOUT_SECONDS = 180
 # Every node has this image. It responds on port 8080 with its Pod's name and the request.
 ECHO_IMAGE = "trireme.local/echo:1"
-
-T = TypeVar("T")
 
 
 class CheckError(Exception):
@@ -28,7 +25,7 @@ def expect(condition: object, message: str) -> None:
         raise CheckError(message)
 
 
-def eventually(attempt: Callable[[], T], timeout: float = TIMEOUT_SECONDS) -> T:
+def eventually[T](attempt: Callable[[], T], timeout: float = TIMEOUT_SECONDS) -> T:
     """Repeats `attempt` until it succeeds. At the deadline, raises its last error."""
     deadline = time.monotonic() + timeout
     while True:

@@ -21,7 +21,7 @@ def install_runtime() -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
         runtime = Path(scratch, "runtime")
-        modules = "--add-modules=java.se,jdk.crypto.ec,jdk.unsupported"
+        modules = "--add-modules=java.se,jdk.unsupported"
         subprocess.run([tool("jlink"), modules, f"--output={runtime}"], check=True)
         maven = [tool("mvn"), "--batch-mode", "--quiet", f"--file={SOURCES / 'pom.xml'}", f"-Dsdk.version={VERSION}"]
         subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={runtime / 'jars'}"], check=True)
@@ -32,7 +32,7 @@ def prepare(images: Images) -> None:
     if not RUNTIME.exists():
         install_runtime()
     class_path = f"{RUNTIME}/jars/*:{RUNTIME}/classes"
-    javac = [tool("javac"), "-proc:none", "-cp", class_path, "-d", str(RUNTIME / "classes")]
+    javac = [tool("javac"), "--release=25", "-cp", class_path, "-d", str(RUNTIME / "classes")]
     subprocess.run([*javac, SOURCES / "SiteOperator.java"], check=True)
 
     java = RUNTIME / "bin/java"

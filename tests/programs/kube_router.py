@@ -12,7 +12,7 @@ from programs.images import Images, executable, libraries, tree
 from programs.program import Program
 from programs.sources import GoModule, tool
 
-MODULE = GoModule("github.com/cloudnativelabs/kube-router/v2", "v2.12.1", toolchain="go1.27.3")
+MODULE = GoModule("github.com/cloudnativelabs/kube-router/v2", "v2.12.1")
 
 # The Pods of the first checks, and their nodes.
 PODS = {"web": "node-1", "friend": "node-2", "stranger": "node-2"}

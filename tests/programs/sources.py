@@ -34,8 +34,6 @@ class GoModule:
 
     path: str
     version: str
-    # The release of Go that it needs, if that is newer than Trireme's tests need. Go downloads it.
-    toolchain: str | None = None
 
     @property
     def directory(self) -> Path:
@@ -75,8 +73,6 @@ class GoModule:
 
     def _go(self, *arguments: str | Path, directory: Path) -> str:
         environment = os.environ | GO_ENVIRONMENT
-        if self.toolchain:
-            environment["GOTOOLCHAIN"] = self.toolchain
         return subprocess.check_output([tool("go"), *arguments], cwd=directory, env=environment, text=True)
 
     def _copy_go_mod(self, directory: Path) -> Path:

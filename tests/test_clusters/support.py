@@ -27,7 +27,7 @@ def until(check, seconds=60):
             result = check()
             assert result, "the condition is still false"
             return result
-        except (AssertionError, ApiError, KeyError, OSError):
+        except AssertionError, ApiError, KeyError, OSError:
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.05)

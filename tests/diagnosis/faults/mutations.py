@@ -4,11 +4,11 @@ import base64
 import copy
 import re
 from collections.abc import Iterator
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from replay.values import Json, Object
 
-Path: TypeAlias = tuple[str | int, ...]
+type Path = tuple[str | int, ...]
 
 # These identify an object. A new name amounts to the object's removal.
 IDENTITY = ("apiVersion", "kind", "metadata")

@@ -101,7 +101,7 @@ def _current_context(kubeconfig: Path) -> tuple[Object, Object]:
         config = yaml.safe_load(kubeconfig.read_bytes())
         context = named("context", config["current-context"])
         return named("cluster", context["cluster"]), named("user", context["user"])
-    except (yaml.YAMLError, KeyError, TypeError):
+    except yaml.YAMLError, KeyError, TypeError:
         # The parser's message quotes the file, which contains credentials.
         raise ValueError(f"{kubeconfig} is not a kubeconfig with a current context") from None
 

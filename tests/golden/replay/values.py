@@ -3,10 +3,10 @@
 import json
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
-Json: TypeAlias = Any
-Object: TypeAlias = dict[str, Json]
+type Json = Any
+type Object = dict[str, Json]
 
 ABSENT = "(absent)"
 

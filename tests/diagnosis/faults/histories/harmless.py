@@ -3,12 +3,11 @@
 import copy
 from collections.abc import Callable
 from random import Random
-from typing import TypeAlias
 
 from faults.installation import Installation
 from replay.values import Object
 
-Edit: TypeAlias = Callable[[Object], None]
+type Edit = Callable[[Object], None]
 
 
 def apply(installation: Installation, position: int, edit: Edit) -> None:

@@ -2,13 +2,13 @@
 
 import tomllib
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 
 # The classes are created at run time, so their fields have no static types.
-Message: TypeAlias = Any
+type Message = Any
 
 SERVER_STREAMING = {"KV.RangeStream", "Maintenance.Snapshot"}
 _MESSAGE_PREFIXES = {"Compact": "Compaction", "RangeStream": "Range"}
