@@ -6,7 +6,7 @@
 ARG PROGRAMS=compiled
 
 # Debian's containerd is older than Kubernetes supports.
-FROM golang:1.26.8-bookworm AS runtime
+FROM golang:1.27.5-bookworm AS runtime
 ENV CGO_ENABLED=0
 COPY xtask/src/build-jobs.sh /
 # Go's compiler needs less than half the memory of Rust's.
@@ -23,7 +23,7 @@ RUN --mount=type=cache,target=/go/pkg/mod \
 FROM registry.k8s.io/kubectl:v1.37.2 AS kubectl
 
 # The compilers run on Debian 12, so that a `trireme` copied out of an image also works on a host with that release's glibc.
-FROM rust:1.95.0-bookworm AS compiled
+FROM rust:1.100.1-bookworm AS compiled
 RUN apt-get update -qq \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends rsync \
     && rm -rf /var/lib/apt/lists/*

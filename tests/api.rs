@@ -21,7 +21,7 @@ impl Api {
     /// The kubeconfig is invalid.
     pub fn new(kubeconfig: &Path) -> anyhow::Result<Self> {
         // Installing it a second time fails harmlessly.
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let config = Config::from_kubeconfig(kubeconfig, None)?;
         let client = runtime.block_on(async { Client::new(config) })?;

@@ -19,7 +19,7 @@ impl User {
     /// # Errors
     /// A name cannot be encoded in a certificate.
     pub fn new(name: &str, group: &str) -> anyhow::Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut subject = CertificateParams::default();
         subject.distinguished_name.push(DnType::OrganizationName, group);
         subject.distinguished_name.push(DnType::CommonName, name);

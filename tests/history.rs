@@ -51,7 +51,7 @@ impl History {
     /// The API server does not respond.
     pub fn start(kubeconfig: &std::path::Path, writers: usize) -> anyhow::Result<Self> {
         // Installing it a second time fails harmlessly.
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let client = runtime.block_on(client(kubeconfig))?;
         let mut history = Self {

@@ -136,7 +136,7 @@ enum Benchmark {
 
 fn main() -> anyhow::Result<()> {
     // Installing it a second time fails harmlessly.
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = trireme_service::tls::ring_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     match Cli::parse().benchmark {
         Benchmark::Node => node(&runtime),

@@ -189,7 +189,7 @@ fn address(service: &Service) -> Option<String> {
 }
 
 async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = trireme_service::tls::ring_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
 }

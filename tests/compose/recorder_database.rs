@@ -173,7 +173,7 @@ struct Load {
 
 impl Load {
     async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
         let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
         let api = Api::namespaced(config.try_into()?, "default");

@@ -35,7 +35,10 @@ pub(crate) fn config_dir() -> anyhow::Result<PathBuf> {
 
 /// Writes a host's serving certificate and key. Returns the certificate of a new CA that signed it.
 fn issue_certificate(root: &Path, host: &str) -> anyhow::Result<String> {
-    let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
+    let (ca_key, key) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    );
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, format!("{host} CA"));

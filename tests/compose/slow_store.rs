@@ -73,7 +73,7 @@ fn describe(stack: &Stack) -> anyhow::Result<String> {
 
 /// Starts a rollout every five seconds, and times every change of a Deployment or ReplicaSet until it is observed.
 async fn roll(stack: &Stack) -> anyhow::Result<()> {
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = trireme_service::tls::ring_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(stack.kubeconfig())?;
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     let client = kube::Client::try_from(config)?;

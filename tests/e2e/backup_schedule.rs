@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use rand::RngCore as _;
+use rand::Rng as _;
 use regex::Regex;
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options, installed, kubectl, poll, trireme_binary};

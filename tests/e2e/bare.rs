@@ -17,7 +17,8 @@ use trireme_testkit::{installed, poll};
 
 use crate::{pages::blocks_of, support::is_ready};
 
-/// What the README requires, and CA certificates for the registries.
+/// What the README requires, and CA certificates for the registries. Debian's Python is too old, but brings the libraries
+/// that the host's needs.
 const BASE_PACKAGES: &str = "gcc,libc6-dev,ca-certificates,git,python3-venv,sudo";
 /// The host's name servers and trusted CAs, which any machine on this network has.
 const HOST_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
@@ -44,7 +45,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     let [up_again] = start_again.into_steps()?;
     let up = &up.command;
 
-    let output = machine.time(up, "target/debug/deps/trireme-*.d")?;
+    let output = machine.time(up, "target/debug/trireme.d")?;
     assert_eq!(machine.run("find ~ -user root ! -path '*/.rust*'")?, "", "the build must run as the user");
     machine.run(&format!("set -e\n{}\n{}\n{}", export.command, get.command, console.command))?;
 
@@ -135,6 +136,9 @@ impl Machine {
         fs::copy(installed("bin/kubectl"), path.join("usr/local/bin/kubectl")).context("kubectl")?;
         let sysroot = PathBuf::from(run_on_host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
         fs::create_dir_all(path.join("home/developer/.rust"))?;
+        let python = run_on_host(Command::new("python3").args(["-c", "import sys; print(sys.base_prefix)"]))?;
+        fs::create_dir_all(path.join("opt/python"))?;
+        fs::write(path.join("etc/ld.so.conf.d/python.conf"), "/opt/python/lib\n")?;
 
         let add_user = "useradd developer; chown -R developer: /home/developer; chmod 755 /; echo 127.0.0.1 localhost bare >/etc/hosts
             echo 'developer ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/developer";
@@ -144,11 +148,13 @@ impl Machine {
         let script = format!(
             "set -e; root={root}; mount --bind $root $root; mount --bind {rust} $root/home/developer/.rust; \
              mount -o remount,bind,ro $root/home/developer/.rust; mount -t sysfs sysfs $root/sys; \
+             mount --bind -o ro {python} $root/opt/python; chroot $root ldconfig; \
              mount --rbind /sys/fs/cgroup $root/sys/fs/cgroup; mount --rbind /dev $root/dev; \
              mount -t proc proc $root/proc; mount -t tmpfs tmpfs $root/run; mount -t tmpfs tmpfs $root/tmp; \
              cd $root; pivot_root . .; umount -l .; hostname bare; touch /run/made; exec bash -c 'while :; do sleep 60; done'",
             root = path.display(),
             rust = sysroot.display(),
+            python = python.trim(),
         );
         let init = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{NAMESPACE}"))
@@ -172,7 +178,7 @@ impl Machine {
     /// Runs a command line in the clone as the user, and returns its output.
     fn run(&self, line: &str) -> anyhow::Result<String> {
         let pid = self.pid.to_string();
-        let path = "/home/developer/.rust/bin:/usr/local/bin:/usr/bin:/bin";
+        let path = "/home/developer/.rust/bin:/opt/python/bin:/usr/local/bin:/usr/bin:/bin";
         let mut command = Command::new("nsenter");
         command.args(["--target", &pid, "--mount", "--pid", "--uts", "--net", "--root"]);
         command.args(["setpriv", "--reuid=developer", "--regid=developer", "--init-groups"]);

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::{Signal, kill};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 use trireme_testkit::poll;
 
 use crate::{

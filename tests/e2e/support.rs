@@ -29,8 +29,8 @@ pub(crate) fn without_add_ons(arguments: &str) -> Options {
 /// The `trireme` that was built with these tests. Only a debug build lists its flags, and `verify` tests a release build.
 pub(crate) fn debug_binary() -> anyhow::Result<PathBuf> {
     let tests = std::env::current_exe()?;
-    let dependencies = tests.parent().context("the tests are in no directory")?;
-    Ok(dependencies.with_file_name("trireme"))
+    let profile = tests.ancestors().find(|directory| directory.ends_with("debug"));
+    Ok(profile.context("the tests are not a debug build")?.join("trireme"))
 }
 
 /// Polls `check` with one connection to the API server.
@@ -109,7 +109,7 @@ pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<S
 /// A kube-rs client with the administrator's credentials.
 pub(crate) async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
     // Installing it a second time fails harmlessly.
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = trireme_service::tls::ring_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
 }

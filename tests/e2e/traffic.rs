@@ -93,7 +93,7 @@ pub(crate) struct Writer(Probe);
 
 impl Writer {
     pub(crate) fn start(kubeconfig: &Path) -> anyhow::Result<Self> {
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         let (config, mut client) = (Config::from_kubeconfig(kubeconfig, None)?, None);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self(Probe::start(move |number| {

@@ -157,9 +157,9 @@ impl OldCluster {
         cluster.hosts[0].trireme(&cluster.up)?.ok()?;
         cluster.copy_kubeconfig()?;
         let for_control_plane = cluster.hosts[0].trireme("token create --control-plane")?.ok()?;
-        for index in 1..SERVERS {
-            cluster.hosts[index].join(&for_control_plane, "")?;
-            cluster.hosts[index].wait_until_healthy(index + 1)?;
+        for (index, host) in cluster.hosts.iter_mut().enumerate().take(SERVERS).skip(1) {
+            host.join(&for_control_plane, "")?;
+            host.wait_until_healthy(index + 1)?;
         }
         let for_nodes = cluster.hosts[0].trireme("token create")?.ok()?;
         cluster.hosts[SERVERS].join(&for_nodes, "")?;

@@ -124,7 +124,7 @@ impl GoBinary {
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
         let replace = self.staging_version.map(replacements).transpose()?.unwrap_or_default();
-        fs::write(module.path().join("go.mod"), format!("module tools\n\ngo 1.26\n\n{exclude}{replace}"))?;
+        fs::write(module.path().join("go.mod"), format!("module tools\n\ngo 1.27\n\n{exclude}{replace}"))?;
         let go = || {
             let mut go = command("nice");
             go.args(["-n", "10", "go"]).current_dir(module.path());
@@ -145,7 +145,7 @@ impl GoBinary {
 
 /// Fails with [`setup::Unavailable`] if Go is not installed.
 pub(crate) fn require_go(to_build: &str) -> anyhow::Result<()> {
-    setup::require(host::find("go").is_some(), &format!("needs Go 1.26 or newer to build {to_build}"))
+    setup::require(host::find("go").is_some(), &format!("needs Go 1.27 or newer to build {to_build}"))
 }
 
 /// Linker flags that set the version of a Kubernetes binary, which has no other source for it.

@@ -10,12 +10,15 @@ runs:
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/share/swift /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         check-latest: true
         cache: false
     - uses: actions/setup-node@v5
       with:
-        node-version: "22"
+        node-version: "26"
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
     - uses: mamba-org/setup-micromamba@v2
     # The tests create roots of Debian 12 and 13. Debian 12's keyring has the keys of both; Ubuntu's does not.
     - name: Install debootstrap and Debian's keyring

@@ -113,7 +113,7 @@ impl Certificate {
     /// # Errors
     /// No certificate was issued, or the file cannot be written. The previous certificate is left in place.
     pub async fn obtain(&self, client: &Client, timeout: Duration) -> Result<(), Error> {
-        let key = rcgen::KeyPair::generate()?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let chain = request::submit(client, &self.identity, &key, timeout).await?;
         self.store(&chain, key.serialize_pem().as_bytes())
     }

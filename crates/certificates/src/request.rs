@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_identity_selects_the_signer() {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let spec = |identity| request(&identity, &key).unwrap().spec;
         assert_eq!(spec(Identity::kubelet("n1")).signer_name, "kubernetes.io/kube-apiserver-client-kubelet");
         assert_eq!(spec(Identity::proxy()).signer_name, "kubernetes.io/kube-apiserver-client");

@@ -16,7 +16,7 @@ pub fn unique_volume_name(driver: &str, handle: &str) -> String {
 /// The name of the VolumeAttachment of a volume on a node.
 #[must_use]
 pub fn attachment_name(source: &CSIPersistentVolumeSource, node: &str) -> String {
-    format!("csi-{:x}", Sha256::digest(format!("{}{}{node}", source.volume_handle, source.driver)))
+    format!("csi-{}", hex::encode(Sha256::digest(format!("{}{}{node}", source.volume_handle, source.driver))))
 }
 
 /// Whether a driver's volumes are attached before they are mounted. They are if it has no CSIDriver object.

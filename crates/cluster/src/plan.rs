@@ -183,7 +183,7 @@ impl fmt::Display for ReadinessCheck {
 /// Identifies the cluster's keys by its bundle of CAs, which changes with each stage of a rotation.
 #[must_use]
 pub fn keys_version(bundle: &str) -> String {
-    format!("{:.16x}", Sha256::digest(bundle))
+    hex::encode(&Sha256::digest(bundle)[..8])
 }
 
 /// The component of a process: its name without the number.

@@ -231,8 +231,8 @@ fn a_wrong_value_of_any_field_is_reported_by_line_and_path() {
                 // A string needs no quotes, and a section or a list needs no value.
                 let accepts = |value| is_valid(&schema, &value);
                 let is_empty = text.is_empty() && (accepts(json!([])) || accepts(json!({})));
-                let value = serde_saphyr::from_str(text).unwrap();
-                assert!(is_empty || accepts(value) || accepts(json!(text)), "{file}");
+                let is_valid_value = serde_saphyr::from_str(text).is_ok_and(accepts);
+                assert!(is_empty || is_valid_value || accepts(json!(text)), "{file}");
                 continue;
             };
             if file == "\nversion: \n" {

@@ -2,7 +2,7 @@
 //!
 //! A validator returns upstream's error messages, or an empty list for a valid name.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 /// The alphabet of generated suffixes. It has no vowels, so that no words form, and no easily confused characters.
 const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";

@@ -35,7 +35,7 @@ impl Address {
         });
         let (_, address) = candidates.max_by_key(|(is_local, _)| *is_local)?;
         // For IPv6, `Secondary` means temporary.
-        let unstable = AddressHeaderFlags::Secondary | AddressHeaderFlags::Deprecated | AddressHeaderFlags::Dadfailed;
+        let unstable = AddressHeaderFlags::Secondary | AddressHeaderFlags::Deprecated | AddressHeaderFlags::DadFailed;
         let network = IpNet::new(address, header.prefix_len).ok()?;
         Some(Self { link: header.index, network, is_stable: !header.flags.intersects(unstable) })
     }
@@ -45,7 +45,7 @@ fn message(link: u32, network: IpNet) -> AddressMessage {
     let mut message = AddressMessage::default();
     (message.header.family, message.header.index) = (family(network.addr()), link);
     message.header.prefix_len = network.prefix_len();
-    message.header.flags.set(AddressHeaderFlags::Nodad, network.addr().is_ipv6());
+    message.header.flags.set(AddressHeaderFlags::NoDad, network.addr().is_ipv6());
     message.attributes = vec![AddressAttribute::Local(network.addr()), AddressAttribute::Address(network.addr())];
     message
 }

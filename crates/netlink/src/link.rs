@@ -2,7 +2,7 @@
 
 use std::{fs::File, io, net::IpAddr, os::fd::AsRawFd as _};
 
-use netlink_packet_core::{Emitable as _, NlasIterator};
+use netlink_packet_core::NlasIterator;
 use netlink_packet_route::link::{
     InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags,
     LinkHeader, LinkInfo, LinkMessage,
@@ -56,9 +56,9 @@ impl Link {
     fn parse(payload: &[u8]) -> Option<Self> {
         let header = LinkHeader::parse(payload).ok()?;
         let mut link = Self { index: header.index, is_up: header.flags.contains(LinkFlags::Up), ..Self::default() };
-        for attribute in NlasIterator::new(payload.get(header.buffer_len()..)?).map_while(Result::ok) {
+        for attribute in NlasIterator::new(payload.get(size_of::<libc::ifinfomsg>()..)?).ok()? {
             let value = attribute.value();
-            match attribute.kind() {
+            match attribute.kind_bare() {
                 libc::IFLA_IFNAME => link.name = String::from_utf8_lossy(value).trim_end_matches('\0').to_owned(),
                 libc::IFLA_MTU => link.mtu = u32::from_ne_bytes(value.try_into().ok()?),
                 libc::IFLA_ADDRESS => link.mac = value.try_into().ok(),
@@ -113,7 +113,7 @@ impl Netlink {
     /// Creates a veth pair whose other end is in a network namespace.
     pub fn add_veth(&mut self, name: &str, peer: &str, namespace: &File, mtu: u32) -> io::Result<()> {
         let peer = message(peer, [LinkAttribute::Mtu(mtu), LinkAttribute::NetNsFd(namespace.as_raw_fd())]);
-        let info = vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer)))];
+        let info = vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))];
         let veth = message(name, [LinkAttribute::Mtu(mtu), LinkAttribute::LinkInfo(info)]);
         self.change(RTM_NEWLINK, CREATE, &veth).map_err(context(format_args!("create veth {name}")))
     }

@@ -104,11 +104,11 @@ impl Netlink {
 
     /// Removes the delay of up to 0.8 s before a proxied ARP response. Unlike the sysctl, this works in a container.
     pub fn disable_proxy_arp_delay(&mut self, link: u32) -> io::Result<()> {
-        let parameters = vec![NeighbourTableParameter::Ifindex(link), NeighbourTableParameter::ProxyDelay(0)];
+        let parameters = vec![NeighbourTableParameter::IfIndex(link), NeighbourTableParameter::ProxyDelay(0)];
         let mut table = NeighbourTableMessage::default();
         table.header.family = AddressFamily::Inet;
         table.attributes =
-            vec![NeighbourTableAttribute::Name("arp_cache".to_owned()), NeighbourTableAttribute::Parms(parameters)];
+            vec![NeighbourTableAttribute::Name("arp_cache".to_owned()), NeighbourTableAttribute::Params(parameters)];
         self.change(RTM_SETNEIGHTBL, 0, &table).map_err(context("disable the delay of proxy ARP"))
     }
 }

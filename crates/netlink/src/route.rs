@@ -10,8 +10,8 @@ use netlink_packet_core::Parseable as _;
 use netlink_packet_route::{
     AddressFamily,
     route::{
-        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteNextHop, RouteScope,
-        RouteType, RouteVia,
+        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteNextHop,
+        RouteNextHopAttribute, RouteScope, RouteType, RouteVia,
     },
 };
 use nix::libc::{RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE, RTPROT_BOOT};
@@ -81,7 +81,7 @@ impl Route {
             _ => return None,
         };
         let mut route = Self::new(destination.into(), gateways(&attributes)).with_protocol(header.protocol.into());
-        (route.table, route.is_onlink) = (header.table, header.flags.contains(RouteFlags::Onlink));
+        (route.table, route.is_onlink) = (header.table, header.flags.contains(RouteFlags::OnLink));
         for attribute in &attributes {
             match attribute {
                 RouteAttribute::Destination(address) => destination = ip(address)?,
@@ -89,7 +89,7 @@ impl Route {
                 RouteAttribute::Oif(link) => route.link = Some(*link),
                 RouteAttribute::Priority(metric) => route.metric = Some(*metric),
                 RouteAttribute::MultiPath(hops) => {
-                    route.gateways.extend(hops.iter().flat_map(|hop| gateways(&hop.attributes)));
+                    route.gateways.extend(hops.iter().flat_map(hop_gateways));
                 }
                 RouteAttribute::Metrics(metrics) => {
                     route.mtu = metrics.iter().find_map(|metric| match metric {
@@ -109,11 +109,11 @@ impl Route {
         let RouteMessage { header, attributes, .. } = &mut message;
         (header.table, header.protocol, header.kind) = (self.table, self.protocol.into(), RouteType::Unicast);
         header.scope = if self.gateways.is_empty() { RouteScope::Link } else { RouteScope::Universe };
-        header.flags.set(RouteFlags::Onlink, self.is_onlink);
+        header.flags.set(RouteFlags::OnLink, self.is_onlink);
         let gateway = |address: &IpAddr| RouteAttribute::Gateway((*address).into());
-        let hop = |address| {
+        let hop = |address: &IpAddr| {
             let mut hop = RouteNextHop::default();
-            hop.attributes.push(gateway(address));
+            hop.attributes.push(RouteNextHopAttribute::Gateway((*address).into()));
             hop
         };
         match self.gateways.as_slice() {
@@ -149,6 +149,15 @@ fn gateways(attributes: &[RouteAttribute]) -> impl Iterator<Item = IpAddr> {
         RouteAttribute::Gateway(address) => ip(address),
         // An IPv4 route through an IPv6 router.
         RouteAttribute::Via(RouteVia::Inet6(address)) => Some((*address).into()),
+        _ => None,
+    })
+}
+
+/// Like [`gateways`], for one of a route's several next hops.
+fn hop_gateways(hop: &RouteNextHop) -> impl Iterator<Item = IpAddr> {
+    hop.attributes.iter().filter_map(|attribute| match attribute {
+        RouteNextHopAttribute::Gateway(address) => ip(address),
+        RouteNextHopAttribute::Via(RouteVia::Inet6(address)) => Some((*address).into()),
         _ => None,
     })
 }
@@ -195,7 +204,7 @@ impl Netlink {
     pub fn delete_route(&mut self, route: &Route) -> io::Result<()> {
         let mut message = route.message();
         // This matches any scope.
-        message.header.scope = RouteScope::NoWhere;
+        message.header.scope = RouteScope::Nowhere;
         self.delete(RTM_DELROUTE, &message).map_err(context(format_args!("delete the route to {}", route.destination)))
     }
 }

@@ -44,7 +44,7 @@ impl Netlink {
         (header.action, header.table) = (RuleAction::ToTable, rule.table);
         *attributes = vec![RuleAttribute::Priority(rule.priority), RuleAttribute::Destination(rule.destination.addr())];
         attributes.extend(rule.ip_protocol.map(|protocol| RuleAttribute::IpProtocol(protocol.into())));
-        attributes.extend(rule.input.clone().map(RuleAttribute::Iifname));
+        attributes.extend(rule.input.clone().map(RuleAttribute::IifName));
         match self.change(RTM_NEWRULE, CREATE, &message) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             result => result.map_err(context(format_args!("add a routing rule for {}", rule.destination))),

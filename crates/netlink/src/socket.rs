@@ -4,9 +4,9 @@ use std::{fmt::Display, fs::File, io, path::Path};
 
 use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST,
-    NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
+    NetlinkBuffer, NetlinkHeader,
 };
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use netlink_sys::Socket;
 use nix::{
     libc,
     sched::{CloneFlags, setns},
@@ -14,7 +14,6 @@ use nix::{
 
 pub(crate) const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 pub(crate) const REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
-const HEADER_LEN: usize = 16;
 /// How often a listing starts over because the table changed meanwhile.
 const MAX_DUMP_ATTEMPTS: usize = 20;
 
@@ -31,7 +30,7 @@ impl Netlink {
     /// # Errors
     /// No socket can be created.
     pub fn open() -> io::Result<Self> {
-        let socket = Socket::new(NETLINK_ROUTE).map_err(context("open a netlink socket"))?;
+        let socket = Socket::new(libc::NETLINK_ROUTE).map_err(context("open a netlink socket"))?;
         Ok(Self { socket, sequence: 0 })
     }
 
@@ -53,11 +52,12 @@ impl Netlink {
     /// Returns the payloads of the response.
     pub(crate) fn request(&mut self, kind: u16, flags: u16, message: &impl Emitable) -> io::Result<Vec<Vec<u8>>> {
         self.sequence = self.sequence.wrapping_add(1);
-        let mut bytes = vec![0; HEADER_LEN + message.buffer_len()];
-        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        message.emit(&mut bytes[HEADER_LEN..]);
-        let mut header = NetlinkBuffer::new(&mut bytes);
-        header.set_length(length);
+        let mut bytes = vec![0; NetlinkHeader::LEN];
+        message.emit(&mut bytes).map_err(io::Error::other)?;
+        // The header starts with the length of the whole message.
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_ne_bytes();
+        bytes[..length.len()].copy_from_slice(&length);
+        let mut header = NetlinkBuffer::new(&mut bytes).map_err(io::Error::other)?;
         header.set_message_type(kind);
         header.set_flags(NLM_F_REQUEST | NLM_F_ACK | flags);
         header.set_sequence_number(self.sequence);
@@ -68,13 +68,13 @@ impl Netlink {
             let (datagram, _) = self.socket.recv_from_full()?;
             let mut rest = datagram.as_slice();
             while !rest.is_empty() {
-                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                let reply = NetlinkBuffer::new(rest).map_err(io::Error::other)?;
                 rest = rest.get((reply.length() as usize).next_multiple_of(4)..).unwrap_or_default();
                 if reply.sequence_number() != self.sequence {
                     continue;
                 }
                 is_inconsistent |= reply.flags() & NLM_F_DUMP_INTR != 0;
-                if !matches!(reply.message_type(), NLMSG_DONE | NLMSG_ERROR) {
+                if !matches!(reply.message_type().into(), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
                     payloads.push(reply.payload().to_vec());
                     continue;
                 }

@@ -131,7 +131,8 @@ pub(crate) fn load_or_generate_key(path: &Path) -> Result<KeyPair, Error> {
 }
 
 fn generate_key(path: &Path) -> Result<KeyPair, Error> {
-    let key = KeyPair::generate().map_err(|e| Error::certificate(&path.display().to_string(), e))?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|e| Error::certificate(&path.display().to_string(), e))?;
     files::write(path, key.serialize_pem().as_bytes(), Visibility::Secret)?;
     Ok(key)
 }
@@ -342,7 +343,7 @@ mod tests {
 
     #[test]
     fn other_cas_are_left_alone() {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let created = EARLIEST_PLAUSIBLE_TIME + YEAR * 3;
         let is_replaced = |pem: &str, now| misdated_name(pem, CaName::Cluster, &key, now).is_some();
         let ca = released_ca("kubernetes", &key, created);

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use crate::{
     Ca, CaName, Error, Identity,

@@ -64,7 +64,9 @@ pub fn advance(files: &Files) -> Result<Files, Error> {
         }
         _ => read(name).map(pem_blocks),
     };
-    let generate = || KeyPair::generate().map_err(|error| Error::certificate("a new key", error));
+    let generate = || {
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| Error::certificate("a new key", error))
+    };
     let suffix = format!("{:08x}", rand::random::<u32>());
 
     for ca in CaName::ALL {

@@ -74,7 +74,6 @@ pub fn full_body(bytes: Bytes) -> Body {
 }
 
 /// Sends one HTTP/1.1 request. The connection closes when the response's body is read or dropped, unless it is upgraded.
-#[must_use]
 #[inline(never)]
 pub fn send(stream: Stream, request: Request<Body>) -> BoxFuture<'static, hyper::Result<Response<Incoming>>> {
     Box::pin(async move {
@@ -89,7 +88,6 @@ pub fn send(stream: Stream, request: Request<Body>) -> BoxFuture<'static, hyper:
 }
 
 /// Serves HTTP/1.1 on a connection until it closes.
-#[must_use]
 #[inline(never)]
 pub fn serve<'a>(stream: Stream, settings: &http1::Builder, handler: Handler<'a>) -> BoxFuture<'a, hyper::Result<()>> {
     let service = service_fn(move |request| handler(request).never_error());

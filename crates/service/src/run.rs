@@ -67,7 +67,7 @@ impl Launcher {
 
     fn block_on(self, service: Service<'_>) -> ExitCode {
         // This fails only if the same provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = crate::tls::ring_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(self.args.worker_threads.max(1))
             .max_blocking_threads(64)

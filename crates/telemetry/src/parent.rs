@@ -79,8 +79,8 @@ impl TraceParent {
 fn lower_hex<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut out = [0u8; N];
     let mut all_bits = 0;
-    for (byte, pair) in out.iter_mut().zip(text.chunks_exact(2)) {
-        let [high, low] = [pair[0], pair[1]].map(|digit| NIBBLES[usize::from(digit)]);
+    for (byte, pair) in out.iter_mut().zip(text.as_chunks::<2>().0) {
+        let [high, low] = pair.map(|digit| NIBBLES[usize::from(digit)]);
         all_bits |= high | low;
         *byte = high << 4 | low;
     }

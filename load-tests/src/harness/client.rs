@@ -48,7 +48,9 @@ impl Connector {
         let Pair { cert, key } = pki.issue(&Identity::user("bench", Some("system:masters")))?;
         let chain: Vec<_> = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
         let key = PrivateKeyDer::from_pem_file(key)?;
-        let mut tls = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
+        let builder = ClientConfig::builder_with_provider(trireme_service::tls::ring_provider().into())
+            .with_safe_default_protocol_versions()?;
+        let mut tls = builder.with_root_certificates(roots).with_client_auth_cert(chain, key)?;
         tls.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self { tls: TlsConnector::from(Arc::new(tls)), port })
     }

@@ -73,7 +73,8 @@ pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Res
     let plan = PlanReader { processes, version, current: Arc::new(submission) };
     let mut exit = None;
     let slot = &mut exit;
-    Launcher::new(NAME, args).run(move |context| async move {
+    // A failure is logged, and leaves `exit` empty.
+    let _code = Launcher::new(NAME, args).run(move |context| async move {
         *slot = Some(serve(plan, &context, on_start).await?);
         Ok(())
     });

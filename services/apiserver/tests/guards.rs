@@ -235,7 +235,11 @@ async fn node_may_not_reference_claims_or_other_nodes() {
     let send = async |name: &str| {
         let mut params = rcgen::CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let pem = params
+            .serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         let request = BASE64_STANDARD.encode(pem);
         let spec =
             json!({"request": request, "signerName": "kubernetes.io/kubelet-serving", "usages": ["server auth"]});
@@ -344,7 +348,11 @@ async fn names_of_the_api_server_need_manual_approval() {
         ("api.example.com", "KubectlApprove", 200),
     ] {
         let params = rcgen::CertificateParams::new(["node".to_owned(), host.to_owned()]).unwrap();
-        let pem = params.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let pem = params
+            .serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         let request = BASE64_STANDARD.encode(pem);
         let spec =
             json!({"request": request, "signerName": "kubernetes.io/kubelet-serving", "usages": ["server auth"]});

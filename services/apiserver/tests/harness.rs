@@ -90,7 +90,7 @@ impl Cluster {
 
     /// Creates a cluster without starting either process.
     pub(crate) fn new() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = trireme_service::tls::ring_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
         let [https_port, grpc_port, store_port, peer_port] = [(); 4].map(|()| ports::reserve().unwrap());
         let pki = dir.path().join("pki");
@@ -347,7 +347,10 @@ impl Cluster {
         for certificate in CertificateDer::pem_file_iter(self.pki_path("ca.crt")).unwrap() {
             roots.add(certificate.unwrap()).unwrap();
         }
-        Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+        let builder = rustls::ClientConfig::builder_with_provider(trireme_service::tls::ring_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        Arc::new(builder.with_root_certificates(roots).with_no_client_auth())
     }
 
     pub(crate) async fn get(&self, path: &str) -> TestResponse {

@@ -30,8 +30,8 @@ type Received = Arc<Mutex<Vec<(String, Value)>>>;
 impl Hook {
     /// Starts a webhook with a certificate for 127.0.0.1 and for the Service `hook` in the namespace `a`.
     pub(crate) async fn start(respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        Self::start_with_config(rustls::ServerConfig::builder().with_no_client_auth(), respond).await
+        let _ = trireme_service::tls::ring_provider().install_default();
+        Self::start_with_config(server_config().with_no_client_auth(), respond).await
     }
 
     /// Like `start`, but requires a client certificate from this CA.
@@ -39,11 +39,13 @@ impl Hook {
         client_ca: &Path,
         respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
     ) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = trireme_service::tls::ring_provider().install_default();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(client_ca).unwrap()).unwrap();
-        let verifier = rustls::server::WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap();
-        Self::start_with_config(rustls::ServerConfig::builder().with_client_cert_verifier(verifier), respond).await
+        let provider = trireme_service::tls::ring_provider().into();
+        let verifier =
+            rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
+        Self::start_with_config(server_config().with_client_cert_verifier(verifier), respond).await
     }
 
     async fn start_with_config(
@@ -161,4 +163,10 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 /// An admission webhook response that patches the object.
 pub(crate) fn patch_response(patch: &Value) -> Option<Value> {
     Some(json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(patch.to_string())}))
+}
+
+fn server_config() -> rustls::ConfigBuilder<rustls::ServerConfig, rustls::WantsVerifier> {
+    rustls::ServerConfig::builder_with_provider(trireme_service::tls::ring_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
 }

@@ -83,6 +83,7 @@ fn download(agent: &Agent, url: &str, pauses: &[Duration]) -> anyhow::Result<Vec
 fn agent(settings: &Settings) -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots = roots.iter().map(|der| Certificate::from_der(der).to_owned());
+    #[expect(deprecated, reason = "the other provider, aws-lc, is banned in deny.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = TlsConfig::builder().root_certs(RootCerts::from(roots)).unversioned_rustls_crypto_provider(provider);
     let config = Agent::config_builder().tls_config(tls.build()).timeout_connect(Some(Duration::from_secs(10)));

@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use trireme_client::TypedResource;
 use trireme_kinds::Registry;

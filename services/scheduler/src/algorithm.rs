@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use crate::diagnosis::Unschedulable;
 use crate::equivalence::NodeResults;

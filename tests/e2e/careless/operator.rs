@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use anyhow::{Context as _, anyhow, ensure};
 use rand::{
-    Rng as _, SeedableRng as _,
-    rngs::StdRng,
+    RngExt as _, SeedableRng as _,
+    rngs::Xoshiro256PlusPlus,
     seq::{IndexedRandom as _, IteratorRandom as _},
 };
 
@@ -14,7 +14,7 @@ use super::world::{Change, Command, JoinStage, MACHINES, Observation, Printed, W
 #[derive(Clone)]
 pub(super) struct Operator<W> {
     pub(super) world: W,
-    pub(super) random: StdRng,
+    pub(super) random: Xoshiro256PlusPlus,
     pub(super) steps: Vec<String>,
     pub(super) machines: [Machine; MACHINES.end],
     pub(super) histories: Vec<History>,
@@ -111,7 +111,7 @@ impl<W: World> Operator<W> {
     pub(super) fn new(world: W, seed: u64) -> Self {
         Self {
             world,
-            random: StdRng::seed_from_u64(seed),
+            random: Xoshiro256PlusPlus::seed_from_u64(seed),
             steps: Vec::new(),
             machines: Default::default(),
             histories: vec![History::default()],

@@ -41,7 +41,7 @@ pub(super) struct Real {
 
 impl Real {
     pub(super) fn new(lan: &Lan) -> anyhow::Result<Self> {
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         // The ports of an earlier sequence disappear only some time after their namespaces.
         sh(&format!("for link in {ISLAND} port1 port2 port3 port4; do ip link del $link || true; done"))?;
         sh(&format!("ip link add {ISLAND} up type bridge"))?;

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use anyhow::{bail, ensure};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{
     operator::Operator,

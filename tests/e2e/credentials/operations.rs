@@ -124,7 +124,7 @@ fn nodes() -> anyhow::Result<Rows> {
     let owned = json!({"metadata": {"name": "node-1", "ownerReferences": [owner]}});
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name.push(rcgen::DnType::CommonName, "system:node:other");
-    let pem = params.serialize_request(&rcgen::KeyPair::generate()?)?.pem()?;
+    let pem = params.serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)?.pem()?;
     let spec = json!({
         "request": BASE64_STANDARD.encode(pem),
         "signerName": "kubernetes.io/kube-apiserver-client-kubelet",

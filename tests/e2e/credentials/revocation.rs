@@ -51,7 +51,7 @@ fn signing_request(name: &str, node: &str) -> anyhow::Result<String> {
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
     params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
     let spec = json!({
-        "request": BASE64_STANDARD.encode(params.serialize_request(&KeyPair::generate()?)?.pem()?),
+        "request": BASE64_STANDARD.encode(params.serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)?.pem()?),
         "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
         "usages": ["digital signature", "client auth"],
     });

@@ -22,7 +22,7 @@ type Review = AdmissionReview<DynamicObject>;
 pub(crate) async fn serve() -> anyhow::Result<()> {
     let certificate = CertificateDer::from_pem_file("/tls/tls.crt")?;
     let key = PrivateKeyDer::from_pem_file("/tls/tls.key")?;
-    let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = ServerConfig::builder_with_provider(Arc::new(trireme_service::tls::ring_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![certificate], key)?;

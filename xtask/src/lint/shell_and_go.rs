@@ -34,7 +34,7 @@ impl Sources {
     /// Fails with [`setup::Unavailable`] if a linter is missing and cannot be installed.
     pub(super) fn ensure_tools(&self) -> anyhow::Result<()> {
         setup::binaries(&[("shellcheck", "shellcheck")])?;
-        setup::require(self.go.is_empty() || host::find("gofmt").is_some(), "needs Go 1.26 or newer")
+        setup::require(self.go.is_empty() || host::find("gofmt").is_some(), "needs Go 1.27 or newer")
     }
 
     pub(super) fn check(&self) -> anyhow::Result<()> {

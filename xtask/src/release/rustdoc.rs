@@ -30,7 +30,10 @@ pub(super) fn document(source: &Path) -> anyhow::Result<Vec<Value>> {
         let mut rustdoc = command("rustdoc");
         rustdoc.arg(root).args(["--crate-name", name, "--crate-type=lib", "--edition", text(&package["edition"])]);
         rustdoc.args(["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]);
-        rustdoc.arg("-o").arg(directory.path()).arg("-L").arg(paths::target().join("debug/deps"));
+        rustdoc.arg("-o").arg(directory.path());
+        // Cargo gives each library a directory of its own, and rustdoc must also find the indirect dependencies.
+        let directories = libraries.values().filter_map(|file| Path::new(file).parent());
+        rustdoc.args(directories.map(|directory| format!("-Ldependency={}", directory.display())));
         // JSON output is unstable. Only rustdoc sees this variable, so cargo's fingerprints stay valid.
         rustdoc.env("RUSTC_BOOTSTRAP", "1").env("CARGO_PKG_VERSION", text(&package["version"]));
         rustdoc.env("CARGO_PKG_NAME", text(&package["name"]));

@@ -20,7 +20,7 @@ pub(crate) fn npm() -> Command {
 
 /// Installs the packages of the lock file, unless it is unchanged since the last installation.
 pub(crate) fn packages() -> anyhow::Result<()> {
-    super::require(host::find("npm").is_some(), "needs Node.js 20 or newer, with npm")?;
+    super::require(host::find("npm").is_some(), "needs Node.js 26 or newer, with npm")?;
     let (locked, stamp) =
         (fs::read(directory().join("package-lock.json"))?, directory().join("node_modules/.installed"));
     if fs::read(&stamp).is_ok_and(|installed| installed == locked) {

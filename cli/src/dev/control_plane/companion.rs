@@ -50,7 +50,7 @@ pub(crate) fn start(Options { parent, kubeconfig, command }: &Options) -> anyhow
 }
 
 async fn wait_until_ready(kubeconfig: &Path) -> anyhow::Result<()> {
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = trireme_service::tls::ring_provider().install_default();
     let file = Kubeconfig::read_from(kubeconfig)?;
     let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     config.proxy_url = None;

@@ -131,7 +131,7 @@ fn common_length<'a, 'b>(a: impl Iterator<Item = &'a u8>, b: impl Iterator<Item 
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     use super::*;
 

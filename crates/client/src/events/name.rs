@@ -13,7 +13,7 @@ pub(super) fn unique_nanos(now: Timestamp) -> i64 {
     let now = i64::try_from(now.as_nanosecond()).unwrap_or(i64::MAX);
     let next = |last: i64| now.max(last.saturating_add(1));
     // The closure always returns `Some`, so the update cannot fail.
-    LAST_NANOS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).map_or(now, next)
+    LAST_NANOS.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).map_or(now, next)
 }
 
 /// Generates an event name from the object's name and the timestamp. If that would be invalid (too long, or with a

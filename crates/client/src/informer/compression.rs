@@ -165,7 +165,7 @@ mod tests {
 
     use k8s_openapi::api::core::v1::ConfigMap;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use serde_json::json;
     use trireme_machinery::shard::PARTS_PER_SHARD;
     use trireme_telemetry::Cause;

@@ -78,7 +78,7 @@ fn total<'a>(shards: impl Iterator<Item = &'a ShardSize>) -> u64 {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

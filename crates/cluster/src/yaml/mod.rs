@@ -59,6 +59,8 @@ fn read_all<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Error> {
     let options = serde_saphyr::options! {
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        // Templates quote every value, as in `nodes: "2"`.
+        coerce_quoted_scalars: true,
     };
     serde_saphyr::from_str_multiple_with_options(text, options)
 }

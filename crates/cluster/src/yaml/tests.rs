@@ -32,7 +32,8 @@ fn scalars_anchors_and_merges_are_read_as_the_parser_reads_them() {
         "set:\n- >-\n  kubelet.max-pods=50\n",
     ] {
         let text = format!("version: 1\n{text}");
-        assert_eq!(Spec::parse(&text).expect(&text), serde_saphyr::from_str::<Spec>(&text).unwrap());
+        let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+        assert_eq!(Spec::parse(&text).expect(&text), serde_saphyr::from_str_with_options(&text, options).unwrap());
     }
     assert_eq!(Spec::parse("version: 1\nzone: 1e999").unwrap().zone.as_deref(), Some("1e999"));
 }

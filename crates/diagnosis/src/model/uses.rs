@@ -180,7 +180,7 @@ fn connected<'a>(facts: &'a Facts, pod: &'a Object) -> Vec<Use<'a>> {
             selecting.into_iter().find(|service| service.text("/spec/clusterIP") == "None")
         })?;
         // A closed connection may be from before the Pod or the Service was reconfigured.
-        let port = Some(connection.port).filter(|_| connection.state != "closed");
+        let port = (connection.state != "closed").then_some(connection.port);
         let address = Address { host: service.name().to_owned(), port, is_explicit: true };
         Some(Use { address, service: Some(service), source: None, is_unanswered: connection.state == "connecting" })
     };

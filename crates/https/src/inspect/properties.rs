@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use loona_hpack::huffman::HuffmanDecoder;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::{InspectedStream, Inspector};

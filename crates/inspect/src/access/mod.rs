@@ -93,7 +93,7 @@ impl Api {
 
     fn new(config: kube::Config, proxy: Option<proxy::Proxy>) -> Result<Self, Outcome> {
         // This fails harmlessly if a provider is already installed.
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = trireme_service::tls::ring_provider().install_default();
         Ok(Self {
             client: transport::client(&config, proxy)
                 .map_err(|e| Outcome::Unusable(connect_error::error_chain(&*e)))?,

@@ -116,7 +116,7 @@ mod tests {
     /// The cases and messages are those of `TestValidatePodCertificateRequestCreate` in Kubernetes 1.37.
     #[test]
     fn validates_the_spec() {
-        let good = request(&KeyPair::generate().unwrap());
+        let good = request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let errors_for = |key: &str, value: Value| {
             let mut changed = good.clone();
             changed["spec"][key] = value;
@@ -156,7 +156,8 @@ mod tests {
     /// The cases and messages are those of `TestValidatePodCertificateRequestStatusUpdate`.
     #[test]
     fn the_status_must_match_the_request_and_is_final() {
-        let (key, hour) = (KeyPair::generate().unwrap(), SignedDuration::from_hours(1));
+        let (key, hour) =
+            (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), SignedDuration::from_hours(1));
         let pending = request(&key);
         let errors_for = |old: &Value, status: Value| {
             let mut new = old.clone();
@@ -165,7 +166,7 @@ mod tests {
         };
         let good = issued(&key, hour);
         assert_eq!(errors_for(&pending, good.clone()), "");
-        let other = errors_for(&pending, issued(&KeyPair::generate().unwrap(), hour));
+        let other = errors_for(&pending, issued(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), hour));
         assert!(other.ends_with("leaf certificate was not issued to the requested public key"), "{other}");
         let short = "status.certificateChain: Invalid value: 59m0s: leaf certificate lifetime must be >= 1 hour";
         assert_eq!(errors_for(&pending, issued(&key, SignedDuration::from_mins(59))), short);

@@ -23,7 +23,7 @@ pub(super) fn applies_to(limit: &str) -> bool {
 pub(super) fn usage(claim: &Value) -> Resources {
     let annotated = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
     let class = annotated.unwrap_or_else(|| json::str(claim, "spec.storageClassName"));
-    let class_limit = |resource: &str| Some(format!("{class}{CLASS_INFIX}{resource}")).filter(|_| !class.is_empty());
+    let class_limit = |resource: &str| (!class.is_empty()).then(|| format!("{class}{CLASS_INFIX}{resource}"));
     let mut usage: Resources = class_limit(CLAIMS).map(|limit| (limit, count_quantity(1))).into_iter().collect();
     if let Some(storage) = storage(claim) {
         usage.extend(class_limit(STORAGE).map(|limit| (limit, storage.clone())));

@@ -8,7 +8,11 @@ use serde_json::json;
 use super::{NOW, WriteResult, create, true_conditions};
 
 fn request(tamper: fn(&mut Vec<u8>)) -> WriteResult {
-    let mut der = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
+    let mut der = CertificateParams::default()
+        .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+        .unwrap()
+        .der()
+        .to_vec();
     tamper(&mut der);
     let pem =
         format!("-----BEGIN CERTIFICATE REQUEST-----\n{}\n-----END CERTIFICATE REQUEST-----\n", STANDARD.encode(der));
@@ -45,7 +49,9 @@ fn decision_requires_the_approval_subresource_and_is_final() {
 #[test]
 fn certificate_is_set_once_through_status() {
     let issue = || {
-        let certificate = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate = CertificateParams::default()
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         json!({"certificate": STANDARD.encode(certificate.pem())})
     };
     let pending = request(|_| {});

@@ -16,7 +16,7 @@ const USER_PREFIX: &str = "trireme-admin-";
 
 /// A name for the administrator's entry that no other cluster has.
 pub(crate) fn new_user_name(ca: &str) -> String {
-    format!("{USER_PREFIX}{:.6x}", Sha256::digest(ca))
+    format!("{USER_PREFIX}{}", hex::encode(&Sha256::digest(ca)[..3]))
 }
 
 /// The name of the administrator's entry in a state directory's kubeconfig.

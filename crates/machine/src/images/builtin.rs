@@ -72,7 +72,7 @@ impl Image {
 
 /// Returns the blob's descriptor.
 fn add_blob(archive: &mut tar::Builder<Vec<u8>>, media_type: &str, content: &[u8]) -> io::Result<Value> {
-    let digest = format!("{:x}", Sha256::digest(content));
+    let digest = hex::encode(Sha256::digest(content));
     add_file(archive, &format!("blobs/sha256/{digest}"), content, 0o644)?;
     Ok(json!({
         "mediaType": format!("application/vnd.oci.image.{media_type}"),

@@ -115,15 +115,26 @@ impl Catalog {
     }
 }
 
+/// The SHA-256 of a file, in hexadecimal.
+fn file_digest(path: &Path) -> io::Result<String> {
+    let mut file = File::open(path)?;
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match io::Read::read(&mut file, &mut buffer)? {
+            0 => return Ok(hex::encode(hash.finalize())),
+            length => hash.update(&buffer[..length]),
+        }
+    }
+}
+
 /// When each archive was first seen. Those that have left the directory are forgotten, so that putting an earlier build
 /// back takes effect.
 fn first_seen(file: &Path, archives: &[PathBuf]) -> anyhow::Result<Vec<Timestamp>> {
     let recorded: Option<BTreeMap<String, Timestamp>> = state::read_json(file)?;
     let now = Timestamp::now();
     let look_up = |path: &PathBuf| -> anyhow::Result<(String, Timestamp)> {
-        let mut hash = Sha256::new();
-        io::copy(&mut File::open(path)?, &mut hash)?;
-        let digest = format!("{:x}", hash.finalize());
+        let digest = file_digest(path)?;
         let time = match &recorded {
             Some(recorded) => recorded.get(&digest).copied().unwrap_or(now),
             // An earlier version may have imported it, before the archives that were loaded since.

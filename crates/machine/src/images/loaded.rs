@@ -48,7 +48,7 @@ impl LoadedImages {
         let _lock = state::lock::acquire(&self.directory)?;
         let incoming = self.directory.join("incoming");
         let names = receive(input, &incoming).inspect_err(|_| drop(fs::remove_file(&incoming)))?;
-        let suffix = format!("-{:.16x}.tar", Sha256::digest(serde_json::to_vec(&names)?));
+        let suffix = format!("-{}.tar", hex::encode(&Sha256::digest(serde_json::to_vec(&names)?)[..8]));
         let earlier = self.archives()?;
         let path = self.directory.join(format!("{:020}{suffix}", Timestamp::now().as_nanosecond()));
         fs::rename(&incoming, &path)?;

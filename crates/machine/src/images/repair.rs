@@ -78,7 +78,7 @@ fn repair(node_dir: &Path, socket: &Path, durable: &BTreeSet<PathBuf>) -> anyhow
 
 /// containerd does not fetch or import a blob that its metadata lists.
 fn forget_lost_blobs(node_dir: &Path, socket: &Path) -> anyhow::Result<()> {
-    let empty = format!("sha256:{:x}", Sha256::digest(b""));
+    let empty = format!("sha256:{}", hex::encode(Sha256::digest(b"")));
     for digest in containerd::run(socket, &["content", "ls", "--quiet"])?.lines() {
         let file = node_dir.join(ROOT).join(BLOBS).join(digest.replace(':', "/"));
         if state::if_exists(&file, fs::metadata)?.is_some_and(|metadata| metadata.len() > 0 || digest == empty) {

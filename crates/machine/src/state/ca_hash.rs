@@ -38,7 +38,7 @@ impl ClusterCa {
         let lines: Vec<_> = base64.as_bytes().chunks(PEM_LINE_LENGTH).map(String::from_utf8_lossy).collect();
         Ok(Self {
             pem: format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")),
-            hash: CaHash(format!("{:x}", Sha256::digest(key))),
+            hash: CaHash(hex::encode(Sha256::digest(key))),
         })
     }
 }

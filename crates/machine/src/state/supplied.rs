@@ -45,7 +45,7 @@ pub(crate) fn keys(pki: &Path) -> Vec<&'static str> {
 }
 
 fn digest(file: &Path) -> Option<String> {
-    Some(format!("{:x}", Sha256::digest(fs::read(file).ok()?)))
+    Some(hex::encode(Sha256::digest(fs::read(file).ok()?)))
 }
 
 fn subject(certificate: &Path) -> Option<String> {

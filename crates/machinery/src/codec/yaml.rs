@@ -83,25 +83,29 @@ impl Composer {
             let (event, span) = next.map_err(|error| scan_error(&error))?;
             let line = span.start.line();
             let document = match event {
-                Event::Scalar(text, style, anchor, tag) => {
-                    let is_merge_key =
-                        style == ScalarStyle::Plain && text == "<<" && tag.is_none() && self.expects_key();
+                Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                    let is_merge_key = matches!(style, ScalarStyle::Plain { .. })
+                        && text == "<<"
+                        && tag.is_none()
+                        && self.expects_key();
                     if is_merge_key {
                         self.set_merge_key()
                     } else {
                         self.finish(scalar(&text, style, tag.as_deref())?, anchor, line)?
                     }
                 }
-                Event::Alias(id) => {
+                Event::Alias { anchor_id: id, .. } => {
                     let aliased = self.resolve_alias(id)?;
                     self.finish(aliased, 0, line)?
                 }
-                Event::SequenceStart(_, anchor, _) => self.open(Container::List(Vec::new()), anchor, line)?,
-                Event::MappingStart(_, anchor, _) => {
+                Event::SequenceStart { anchor_id: anchor, .. } => {
+                    self.open(Container::List(Vec::new()), anchor, line)?
+                }
+                Event::MappingStart { anchor_id: anchor, .. } => {
                     self.open(Container::Map { map: Map::new(), merged: Vec::new(), key: None }, anchor, line)?
                 }
-                Event::SequenceEnd | Event::MappingEnd => self.close()?,
-                Event::DocumentEnd | Event::StreamEnd => break,
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close()?,
+                Event::DocumentEnd { .. } | Event::StreamEnd { .. } => break,
                 _ => None,
             };
             if let Some(document) = document {
@@ -270,7 +274,7 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Er
     let resolved = match (core_tag, style) {
         (Some("str"), _) => return Ok(text.into()),
         (None, _) if tag.is_some() => return Ok(text.into()),
-        (None, ScalarStyle::Plain) | (Some(_), _) => match resolve::plain(text) {
+        (None, ScalarStyle::Plain { .. }) | (Some(_), _) => match resolve::plain(text) {
             Scalar::Value(value) => value,
             Scalar::Unsupported(name) => return Err(Error::Yaml(format!("json: unsupported value: {name}"))),
         },

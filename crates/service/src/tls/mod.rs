@@ -23,7 +23,7 @@ pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
 pub use peer::{Peer, decode_string};
-pub use provider::provider;
+pub use provider::{provider, ring_provider};
 pub use reload::Reloading;
 pub use rustls::pki_types::CertificateDer;
 pub use trusted_cas::{TrustedCas, bundle_verifier};

@@ -105,7 +105,7 @@ mod tests {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         subject.into_iter().for_each(|(ty, value)| params.distinguished_name.push(ty, value));
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().der().clone()
     }
 
     fn utf8(text: &str) -> DnValue {

@@ -3,8 +3,8 @@
 use std::sync::{Arc, LazyLock};
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
-use p521::elliptic_curve::rand_core::OsRng;
-use p521::elliptic_curve::sec1::ToEncodedPoint as _;
+use p521::elliptic_curve::Generate as _;
+use p521::elliptic_curve::sec1::ToSec1Point as _;
 use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 use rustls::{NamedGroup, PeerMisbehaved, SignatureScheme};
@@ -18,8 +18,12 @@ const P521_SHA256: Algorithm = &Ecdsa { curve: Curve::P521, hash: Hash::Sha256 }
 const P521_SHA384: Algorithm = &Ecdsa { curve: Curve::P521, hash: Hash::Sha384 };
 const P521_SHA512: Algorithm = &Ecdsa { curve: Curve::P521, hash: Hash::Sha512 };
 
-/// The size of a P-521 scalar.
-const P521_BYTES: usize = 66;
+/// rustls' provider on ring, unchanged.
+#[must_use]
+#[expect(deprecated, reason = "it lacks post-quantum key exchange, but the alternative, aws-lc, is a second C library")]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// The process's installed crypto provider, or else ring's, with P-521 and with SHA-512 on every curve.
 #[must_use]
@@ -27,7 +31,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let mut provider = match CryptoProvider::get_default() {
             Some(installed) => CryptoProvider::clone(installed),
-            None => rustls::crypto::ring::default_provider(),
+            None => ring_provider(),
         };
         provider.signature_verification_algorithms = extend(provider.signature_verification_algorithms);
         // In TLS 1.2, a server may use a P-521 certificate only if the client offers that curve for key exchange too.
@@ -96,10 +100,8 @@ impl Ecdsa {
                 p384::ecdsa::VerifyingKey::from_sec1_bytes(key)?.verify_prehash(&digest, &signature)
             }
             Curve::P521 => {
-                // The crate refuses a digest as short as SHA-256's. Leading zeros leave its value the same.
-                let padded = [vec![0; P521_BYTES - digest.len()], digest].concat();
                 let signature = p521::ecdsa::Signature::from_der(signature)?;
-                p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?.verify_prehash(&padded, &signature)
+                p521::ecdsa::VerifyingKey::from_sec1_bytes(key)?.verify_prehash(&digest, &signature)
             }
         }
     }
@@ -135,13 +137,13 @@ struct Secp521r1;
 
 struct Secp521r1Exchange {
     secret: p521::ecdh::EphemeralSecret,
-    public_key: p521::EncodedPoint,
+    public_key: p521::Sec1Point,
 }
 
 impl SupportedKxGroup for Secp521r1 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, rustls::Error> {
-        let secret = p521::ecdh::EphemeralSecret::random(&mut OsRng);
-        let public_key = secret.public_key().to_encoded_point(false);
+        let secret = p521::ecdh::EphemeralSecret::try_generate().map_err(|_| rustls::Error::FailedToGetRandomBytes)?;
+        let public_key = secret.public_key().to_sec1_point(false);
         Ok(Box::new(Secp521r1Exchange { secret, public_key }))
     }
 

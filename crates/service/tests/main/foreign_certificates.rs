@@ -145,7 +145,7 @@ async fn a_version_1_client_must_prove_that_it_has_the_key() {
     let client = tls::client_config(&server_ca.bundle(), Some(&identity), &[]).unwrap();
     assert_eq!(handshake(client.clone(), server.clone()).await, Ok(()));
 
-    let other_key = rcgen::KeyPair::generate().unwrap();
+    let other_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     assert!(Identity::from_pem(&pem, other_key.serialize_pem().as_bytes()).is_err());
 
     let other_key = other_key.serialize_der().try_into().unwrap();
@@ -167,7 +167,7 @@ async fn a_client_with_a_short_key_is_logged_but_cannot_flood_the_log() {
     let count_warnings = || std::fs::read_to_string(log.path()).unwrap().matches(warning).count();
 
     // ring cannot sign with a short key. The server refuses the certificate whatever the signature is.
-    let key = rcgen::KeyPair::generate().unwrap().serialize_der().try_into().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der().try_into().unwrap();
     let key = tls::provider().key_provider.load_private_key(key).unwrap();
     let certified_key = CertifiedKey::new(vec![Chain::read("rsa1024-key").leaf], key);
 

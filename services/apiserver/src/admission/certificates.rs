@@ -269,7 +269,11 @@ mod tests {
         let validate = async |organization: DnValue| {
             let mut params = CertificateParams::default();
             params.distinguished_name.push(DnType::OrganizationName, organization);
-            let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+            let pem = params
+                .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap()
+                .pem()
+                .unwrap();
             let request = base64::engine::general_purpose::STANDARD.encode(pem);
             let request = json!({"metadata": {"name": "r"}, "spec": {"signerName": CLIENT_SIGNER, "request": request}});
             let write = Write::create(GROUP, REQUESTS, request).with_user(UserInfo::new("alice", &[]));

@@ -102,7 +102,11 @@ mod tests {
 
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, subject);
-        let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let pem = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         let extra = json!({AFTER_REMOVAL: Vec::from_iter(after_removal)});
         let spec = json!({"username": requester, "extra": extra, "request": BASE64_STANDARD.encode(pem)});
         let request = json!({"metadata": {"name": "r", "creationTimestamp": created}, "spec": spec});

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// How many random addresses are tried before the range is scanned.
 const MAX_ATTEMPTS: usize = 64;

@@ -173,13 +173,15 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
         let mut root = CertificateParams::default();
         root.not_after = date_time_ymd(year, 1, 1);
         root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = root.self_signed(&key).unwrap();
         let mut alice = CertificateParams::default();
         alice.distinguished_name.push(DnType::CommonName, "alice");
         alice.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         alice.not_after = date_time_ymd(2030, 1, 1);
-        let alice = alice.signed_by(&KeyPair::generate().unwrap(), &Issuer::new(root, key)).unwrap();
+        let alice = alice
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &Issuer::new(root, key))
+            .unwrap();
         (certificate, alice.der().clone())
     }
 

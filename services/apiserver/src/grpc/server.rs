@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;

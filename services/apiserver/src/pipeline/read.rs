@@ -396,7 +396,7 @@ impl ContinueToken {
         let bytes = BASE64.decode(text.trim_end_matches('=')).map_err(|error| {
             use base64::DecodeError::{InvalidByte, InvalidLastSymbol};
             let at = match error {
-                InvalidByte(at, _) | InvalidLastSymbol(at, _) => at,
+                InvalidByte(at, _) | InvalidLastSymbol { offset: at, .. } => at,
                 _ => text.len(),
             };
             invalid(format!("illegal base64 data at input byte {at}"))

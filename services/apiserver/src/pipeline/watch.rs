@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};

@@ -45,7 +45,7 @@ impl Drain {
         // Count before checking, or the last request could be missed.
         let token = self.in_flight.token();
         let is_counted = !is_long_running(&request.info);
-        (!self.started.is_cancelled()).then(|| ActiveRequest { _token: Some(token).filter(|_| is_counted) })
+        (!self.started.is_cancelled()).then(|| ActiveRequest { _token: is_counted.then_some(token) })
     }
 }
 

@@ -42,7 +42,7 @@ mod tests {
 
     use flate2::read::GzDecoder;
     use futures::StreamExt as _;
-    use rand::RngCore as _;
+    use rand::Rng as _;
 
     use super::*;
 

@@ -431,7 +431,7 @@ mod tests {
         let (_listener, client) = unresponsive("http").await;
         let elapsed = time_to_fail(&client).await;
         assert!(elapsed >= FAILOVER.keepalive && elapsed < FAILOVER.attempt, "an open connection: {elapsed:?}");
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = trireme_service::tls::ring_provider().install_default();
         let (_listener, client) = unresponsive("https").await;
         let elapsed = time_to_fail(&client).await;
         assert!(elapsed < FAILOVER.attempt, "a new connection: {elapsed:?}");

@@ -80,7 +80,11 @@ mod tests {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, user);
         group.into_iter().for_each(|group| params.distinguished_name.push(DnType::OrganizationName, group));
-        let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let pem = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
+            .unwrap();
         Request::parse(pem.as_bytes()).unwrap()
     }
 
@@ -126,7 +130,9 @@ mod tests {
     #[test]
     fn a_second_common_name_is_detected() {
         let mut params = CertificateParams::default();
-        let pem = |params: &CertificateParams| params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem();
+        let pem = |params: &CertificateParams| {
+            params.serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem()
+        };
         assert!(has_one_common_name(pem(&params).unwrap().as_bytes()));
         params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "system:node:a");
         assert!(!has_one_common_name(pem(&params).unwrap().as_bytes()));

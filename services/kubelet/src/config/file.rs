@@ -104,7 +104,7 @@ impl File {
     }
 
     fn parse(text: &str) -> Result<Self, Box<dyn std::error::Error>> {
-        let file: Self = serde_saphyr::from_str(text)?;
+        let file: Self = from_yaml(text)?;
         // A file without a kind holds flags, which have been parsed already.
         if file.kind.is_empty() {
             return Ok(Self::default());
@@ -114,8 +114,13 @@ impl File {
             return Err(format!("expected a KubeletConfiguration of kubelet.config.k8s.io/v1beta1, not {found}").into());
         }
         let warnings = fields::validate(&serde_saphyr::from_str(text)?)?;
-        Ok(Self { resources: serde_saphyr::from_str(text)?, warnings, ..file })
+        Ok(Self { resources: from_yaml(text)?, warnings, ..file })
     }
+}
+
+/// Also accepts a number or a boolean in quotes, as in `maxPods: "50"`.
+fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
 }
 
 /// Parses a duration field. As upstream, zero selects the default.

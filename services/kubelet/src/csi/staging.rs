@@ -71,7 +71,7 @@ impl Staging {
         if !self.locked.lock().insert(id.clone()) {
             return Err(Error::Pod(format!("another operation on the volume {} is in progress", id.handle)));
         }
-        let dir = self.root.join(&id.driver).join(format!("{:x}", Sha256::digest(&id.handle)));
+        let dir = self.root.join(&id.driver).join(hex::encode(Sha256::digest(&id.handle)));
         Ok(StagedVolume { staging: self, id, dir })
     }
 

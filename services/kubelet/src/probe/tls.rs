@@ -90,10 +90,12 @@ pub(super) mod testing {
 
     /// A server for these protocols, with a certificate that rustls cannot parse.
     pub(crate) fn acceptor(protocols: &[&str]) -> TlsAcceptor {
-        let key = PrivateKeyDer::Pkcs8(rcgen::KeyPair::generate().unwrap().serialize_der().into());
+        let key = PrivateKeyDer::Pkcs8(
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der().into(),
+        );
         let identity =
             CertifiedKey::new(vec![b"not X.509 v3".to_vec().into()], ring::sign::any_supported_type(&key).unwrap());
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(trireme_service::tls::ring_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

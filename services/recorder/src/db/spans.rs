@@ -22,7 +22,7 @@ pub(crate) struct SpanRow {
 
 impl SpanRow {
     pub(crate) fn new(trace_id: String, spans: &[Span]) -> Self {
-        let data = lz4_flex::compress_prepend_size(&infallible::to_vec(spans));
+        let data = lz4_flex::block::compress_prepend_size(&infallible::to_vec(spans));
         Self { trace_id, count: spans.len() as u64, data }
     }
 }
@@ -66,6 +66,6 @@ impl Db {
 }
 
 fn decode(data: Vec<u8>) -> Result<(Vec<Span>, usize), sqlx::error::BoxDynError> {
-    let json = lz4_flex::decompress_size_prepended(&data)?;
+    let json = lz4_flex::block::decompress_size_prepended(&data)?;
     Ok((serde_json::from_slice(&json)?, json.len()))
 }

@@ -1,6 +1,6 @@
 //! The Cluster service: lists and changes the members.
 use futures::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tonic::{Request, Response, Status};
 use trireme_proto::etcdserverpb as pb;
 use trireme_proto::etcdserverpb::cluster_server::Cluster;

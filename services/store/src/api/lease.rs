@@ -2,7 +2,7 @@
 use std::pin::Pin;
 
 use futures::Stream;
-use rand::Rng;
+use rand::RngExt as _;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::etcdserverpb::lease_server::Lease;
 use trireme_proto::etcdserverpb::{

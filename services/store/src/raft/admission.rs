@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 use tonic::Status;
 use trireme_proto::raft::v1 as pb;
@@ -54,7 +55,7 @@ impl Node {
     /// Rejects the leaders and candidates that contact the only voter. They have been removed, or its disk is a copy from
     /// before they joined. It has then committed entries of its own, and mixing the two logs would corrupt its data.
     pub(super) fn check_needs_others(&self) -> Result<(), Status> {
-        let is_only_voter = self.raft().metrics().borrow().membership_config.voter_ids().eq([self.id()]);
+        let is_only_voter = self.raft().metrics().borrow_watched().membership_config.voter_ids().eq([self.id()]);
         match is_only_voter && self.can_vote() {
             true => Err(Status::failed_precondition("the member is the only voter of its cluster")),
             false => Ok(()),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use openraft::storage::RaftLogStorage as _;
-use openraft::{CommittedLeaderId, Membership, StoredMembership};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::etcdserverpb::LeaseGrantRequest;
@@ -18,7 +17,7 @@ use trireme_service::{CancellationToken, tls};
 use trireme_testkit::poll;
 
 use super::network::Client;
-use super::types::{LogId, SnapshotMeta, Vote, meta_to_proto, vote_to_proto};
+use super::types::{SnapshotMeta, StoredMembership, Vote, log_id, meta_to_proto, new_membership, vote_to_proto};
 use super::{Member, Node, PeerService, Settings};
 use crate::mvcc::{State, write_snapshot};
 
@@ -67,11 +66,10 @@ fn snapshot() -> pb::SnapshotChunk {
 
 fn snapshot_from(peer: Member) -> pb::SnapshotChunk {
     let nodes = BTreeMap::from([(1, Member::default()), (2, peer)]);
-    let membership = Membership::new(vec![BTreeSet::from([1, 2])], nodes);
+    let membership = new_membership(vec![BTreeSet::from([1, 2])], nodes);
     let meta = meta_to_proto(&SnapshotMeta {
-        last_log_id: Some(LogId::new(CommittedLeaderId::new(SNAPSHOT_TERM, 2), SNAPSHOT_INDEX)),
-        last_membership: StoredMembership::new(Some(LogId::default()), membership),
-        snapshot_id: String::new(),
+        last_log_id: Some(log_id(SNAPSHOT_TERM, 2, SNAPSHOT_INDEX)),
+        last_membership: StoredMembership::new(Some(log_id(0, 2, 0)), membership),
     });
     let mut data = Vec::new();
     write_snapshot(&State::default(), meta.clone(), CLUSTER_ID, &mut data).unwrap();
@@ -107,7 +105,7 @@ async fn a_member_restarts_between_install_and_purge() {
     let node = start(dir.path(), None).await;
     node.initialize().await.unwrap();
     node.raft()
-        .vote(openraft::raft::VoteRequest::new(Vote::new(SNAPSHOT_TERM, 2), Some(LogId::default())))
+        .vote(openraft::raft::VoteRequest::new(Vote::new(SNAPSHOT_TERM, 2), Some(log_id(0, 2, 0))))
         .await
         .unwrap();
     node.stop().await;

@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use openraft::async_runtime::WatchReceiver as _;
+
 use super::Node;
 
 /// What a member knows of the leadership.
@@ -20,7 +22,7 @@ impl Node {
         let mut leaderless_since = None;
 
         loop {
-            let changed = metrics.wait_for(|m| (m.current_leader, m.vote.leader_id.term) != (last.leader, last.term));
+            let changed = metrics.wait_until(|m| (m.current_leader, m.vote.leader_id.term) != (last.leader, last.term));
             let Ok((current, leader_name)) = changed.await.map(|m| {
                 let node = m.current_leader.and_then(|id| m.membership_config.membership().get_node(&id));
                 (Leadership { term: m.vote.leader_id.term, leader: m.current_leader }, node.map(|n| n.name.clone()))

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
 
@@ -44,7 +45,7 @@ impl Node {
         let mut successor = self.0.peers.client(id, &member)?;
         let election_timeout = self.0.settings.election_timeout;
         self.fetch_member_info(id, &member).await.map_err(|_| Error::TransferTimedOut)?;
-        let last_index = self.raft().metrics().borrow().last_log_index;
+        let last_index = self.raft().metrics().borrow_watched().last_log_index;
         self.wait_for_match(id, last_index, Instant::now() + election_timeout).await?;
 
         let Some(_guard) = TransferGuard::begin(self) else { return Err(Error::TransferTimedOut) };
@@ -77,7 +78,7 @@ impl Node {
     /// Waits until a member has every entry up to `index`, or the whole log.
     pub(super) async fn wait_for_match(&self, id: u64, index: Option<u64>, deadline: Instant) -> Result<()> {
         let mut metrics = self.raft().metrics();
-        let caught_up = metrics.wait_for(move |m| {
+        let caught_up = metrics.wait_until(move |m| {
             let matched = m.replication.as_ref().and_then(|members| members.get(&id)).copied().flatten();
             m.current_leader != Some(m.id) || matched.index() >= index.or(m.last_log_index)
         });

@@ -3,6 +3,7 @@
 //!
 //! One thread owns the files and performs group commits: one frame and one fsync for all waiting writes.
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
@@ -10,17 +11,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{LogIdOptionExt as _, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use trireme_proto::raft::v1 as pb;
 use trireme_service::tasks;
 
 use super::snapshot_store::{DamagedSnapshot, DurableIndex};
-use super::types::{
-    Entry, LogId, StorageError, TypeConfig, Vote, entry_size, entry_to_proto, log_id_to_proto, vote_to_proto,
-};
+use super::types::{Entry, LogId, TypeConfig, Vote, entry_size, entry_to_proto, log_id_to_proto, vote_to_proto};
 use super::wal::{Contents, Locations, Wal};
 use crate::error::{Error, Result};
 
@@ -30,7 +29,7 @@ const MAX_READ_BYTES: usize = 512 << 10;
 enum Write {
     /// The entries and the commit index. The index is only a hint for the next startup, and so needs no write of its
     /// own.
-    Append(Vec<pb::Entry>, Option<pb::LogId>, LogFlushed<TypeConfig>),
+    Append(Vec<pb::Entry>, Option<pb::LogId>, IOFlushed<TypeConfig>),
     Vote(pb::Vote, oneshot::Sender<Result<()>>),
     Truncate(pb::LogId, oneshot::Sender<Result<()>>),
     Purge(pb::LogId, oneshot::Sender<Result<()>>),
@@ -209,7 +208,7 @@ fn run_writer(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
         result = result.and_then(|()| wal.write(&frame));
         metrics::histogram!("etcd_disk_wal_fsync_duration_seconds").record(started.elapsed().as_secs_f64());
         for callback in flushed {
-            callback.log_io_completed(result.clone().map_err(std::io::Error::other));
+            callback.io_completed(result.clone().map_err(io::Error::other));
         }
         for sender in waiters {
             let _ = sender.send(result.clone());
@@ -221,19 +220,11 @@ fn run_writer(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
     }
 }
 
-fn write_failed(error: Error) -> StorageError {
-    StorageIOError::write_logs(openraft::AnyError::new(&error)).into()
-}
-
-fn read_failed(error: Error) -> StorageError {
-    StorageIOError::read_logs(openraft::AnyError::new(&error)).into()
-}
-
 impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(i) => *i,
             Bound::Excluded(i) => i + 1,
@@ -244,18 +235,22 @@ impl RaftLogReader<TypeConfig> for Log {
             Bound::Excluded(i) => *i,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(start..end, usize::MAX).await.map_err(read_failed)
+        self.read(start..end, usize::MAX).await.map_err(io::Error::other)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read(start..end, MAX_READ_BYTES).await.map_err(read_failed)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.read(start..end, MAX_READ_BYTES).await.map_err(io::Error::other)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.contents.lock().vote)
     }
 }
 
 impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let contents = self.contents.lock();
         Ok(LogState { last_purged_log_id: contents.purged, last_log_id: contents.last() })
     }
@@ -264,26 +259,22 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.write(|done| Write::Vote(vote_to_proto(vote), done)).await.map_err(write_failed)?;
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.write(|done| Write::Vote(vote_to_proto(vote), done)).await.map_err(io::Error::other)?;
         self.contents.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.contents.lock().vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.contents.lock().committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.contents.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
@@ -298,28 +289,32 @@ impl RaftLogStorage<TypeConfig> for Log {
             }
             contents.committed.as_ref().map(log_id_to_proto)
         };
-        self.send(Write::Append(encoded, committed, callback)).map_err(write_failed)
+        self.send(Write::Append(encoded, committed, callback)).map_err(io::Error::other)
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        {
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        let first_dropped = {
             let mut contents = self.contents.lock();
-            contents.truncate(log_id.index);
+            // The log's files record the first entry that is discarded.
+            let first_dropped = contents.sizes().rev().take_while(|(id, _)| id.index >= last_kept.next_index()).last();
+            let Some((first_dropped, _)) = first_dropped else { return Ok(()) };
+            contents.truncate(first_dropped.index);
             self.recount(&contents);
-        }
-        self.write(|done| Write::Truncate(log_id_to_proto(&log_id), done)).await.map_err(write_failed)
+            first_dropped
+        };
+        self.write(|done| Write::Truncate(log_id_to_proto(&first_dropped), done)).await.map_err(io::Error::other)
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // openraft purges without waiting for the snapshot that it has just handed to the state machine.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        // Entries are deleted only once a snapshot on disk covers them, in whichever order openraft asks for the two.
         if self.durable.wait_for(|index| *index >= Some(log_id.index)).await.is_err() {
-            return Err(write_failed(Error::Ended("snapshot install failed; the log was not purged".into())));
+            return Err(io::Error::other("snapshot install failed; the log was not purged"));
         }
         {
             let mut contents = self.contents.lock();
             contents.purge(log_id);
             self.recount(&contents);
         }
-        self.write(|done| Write::Purge(log_id_to_proto(&log_id), done)).await.map_err(write_failed)
+        self.write(|done| Write::Purge(log_id_to_proto(&log_id), done)).await.map_err(io::Error::other)
     }
 }

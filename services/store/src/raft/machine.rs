@@ -2,12 +2,13 @@
 //!
 //! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply
 //! task owns it; other tasks see [`View`]s and [`AppliedRevision`] revisions.
-use std::io::{BufReader, Seek};
+use std::io::{self, BufReader, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use futures::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tokio::sync::{Notify, broadcast, watch};
 use trireme_proto::raft::v1 as pb;
 use trireme_service::tasks;
@@ -16,7 +17,7 @@ use trireme_telemetry::attributes::REVISION;
 use super::execute;
 use super::paced_file::PacedFile;
 use super::snapshot_store::{DamagedSnapshot, DurableIndex, SnapshotStore};
-use super::types::{Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
+use super::types::{Batch, LogId, Outcomes, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::data_dir::create_private;
 use crate::error::{Error, Result};
 use crate::mvcc::{Change, State};
@@ -147,20 +148,20 @@ fn view_of(state: &State, applied: Option<LogId>) -> View {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = tokio::fs::File;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    /// Applies committed log entries in order. openraft calls this on every member, and expects one result for each entry.
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
+    /// Applies committed log entries in order, on every member. An entry that this member proposed has a responder.
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut results = Vec::new();
-        for entry in entries {
+        let mut responses = Vec::new();
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.applied = Some(entry.log_id);
             let outcomes = match &entry.payload {
                 EntryPayload::Normal(batch) => self.apply_batch(entry.log_id.index, batch),
@@ -172,7 +173,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     Outcomes::default()
                 }
             };
-            results.push(outcomes);
+            responses.extend(responder.map(|responder| (responder, outcomes)));
         }
 
         // The versions that a compaction has made obsolete are freed a few at a time, so that no write waits for all.
@@ -180,35 +181,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
         // Readers get one new view for all these entries.
         self.publish();
-        Ok(results)
+
+        // A client must find its write in the view, so the responses come last.
+        for (responder, outcomes) in responses {
+            responder.send(outcomes);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let meta = SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: self.store.name(self.applied),
-        };
+        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         SnapshotBuilder { state: self.state.clone(), meta, store: self.store.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {
-        // The file is unlinked, so it disappears when its last handle is closed, whatever happens.
-        let path = self.store.temp_path();
-        let open = || {
-            let file = create_private(&path)?;
-            std::fs::remove_file(&path)?;
-            Ok(file)
-        };
-        let file = open().map_err(|e: std::io::Error| snapshot_error(&e.into()))?;
-        Ok(Box::new(tokio::fs::File::from_std(file)))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<tokio::fs::File>,
-    ) -> Result<(), StorageError> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: tokio::fs::File) -> io::Result<()> {
         let mut received = snapshot.into_std().await;
         let store = self.store.clone();
         let last = meta.last_log_id;
@@ -216,14 +202,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let scratch = store.temp_path();
             let file = create_private(&scratch)?;
             received.rewind()?;
-            std::io::copy(&mut BufReader::with_capacity(1 << 18, received), &mut PacedFile::new(&file))?;
+            io::copy(&mut BufReader::with_capacity(1 << 18, received), &mut PacedFile::new(&file))?;
             file.sync_all()?;
             let (state, _) = store.load(&scratch).map_err(|e| e.with_path(&scratch))?;
             store.commit(&scratch, last)?;
             Ok(state)
         });
         let installed = install.await.inspect_err(|error| tracing::error!(%error, "failed to install snapshot"));
-        self.state = installed.map_err(|e| snapshot_error(&e))?;
+        self.state = installed.map_err(io::Error::other)?;
         tracing::info!(revision = self.state.revision, "installed a snapshot from the leader");
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -231,15 +217,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let store = self.store.clone();
         let newest = blocking(move || store.newest()?.map(|path| store.open_stored(&path)).transpose()).await;
-        newest.map_err(|e| snapshot_error(&e))
+        newest.map_err(io::Error::other)
     }
-}
-
-fn snapshot_error(error: &Error) -> StorageError {
-    StorageIOError::read_snapshot(None, AnyError::new(error)).into()
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
@@ -254,9 +236,11 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    type SnapshotData = tokio::fs::File;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (state, meta, store) = (self.state.clone(), self.meta.clone(), self.store.clone());
         let built = blocking(move || store.open_stored(&store.save(&state, &meta)?));
-        built.await.map_err(|e| snapshot_error(&e))
+        built.await.map_err(io::Error::other)
     }
 }

@@ -39,7 +39,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{Config, Instant as _, ServerState, SnapshotPolicy};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
@@ -65,7 +67,7 @@ use admission::Admission;
 use log::Log;
 use machine::StateMachine;
 use network::{Client, Peers};
-use types::Raft;
+use types::{Raft, TypeConfig};
 
 /// The request timeout (etcd's default).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
@@ -264,13 +266,14 @@ impl Node {
     /// Returns after this member has applied a further entry, or its role has changed.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
         let mut views = self.0.feed.views.clone();
-        let mut roles = self.raft().server_metrics();
         views.mark_unchanged();
-        roles.mark_unchanged();
+        let mut metrics = self.raft().server_metrics();
+        let role = |m: &RaftServerMetrics<TypeConfig>| (m.vote, m.state, m.current_leader);
+        let current_role = role(&metrics.borrow_watched());
         async move {
             tokio::select! {
                 _ = views.changed() => {}
-                _ = roles.changed() => {}
+                _ = metrics.wait_until(|m| role(m) != current_role) => {}
             }
         }
     }
@@ -293,7 +296,7 @@ impl Node {
     /// The cluster's status.
     pub(crate) fn cluster_status(&self) -> ClusterStatus {
         let metrics = self.raft().metrics();
-        let m = metrics.borrow();
+        let m = metrics.borrow_watched();
         let is_leader = m.state == ServerState::Leader && m.current_leader == Some(self.id());
         ClusterStatus {
             leader: m.current_leader,
@@ -303,7 +306,7 @@ impl Node {
             since_quorum_ack: if is_leader && has_one_voter(&m.membership_config) {
                 Some(Duration::ZERO)
             } else {
-                m.millis_since_quorum_ack.map(Duration::from_millis)
+                m.last_quorum_acked.map(|time| time.into_inner().elapsed())
             },
             is_learner: !membership::is_established_voter(&m.membership_config, self.id()),
         }
@@ -311,7 +314,7 @@ impl Node {
 
     /// Whether Raft is still running.
     pub(crate) fn is_running(&self) -> bool {
-        self.raft().metrics().borrow().running_state.is_ok()
+        self.raft().metrics().borrow_watched().running_state.is_ok()
     }
 
     /// Returns `member` with the name and client URLs that it reports now.
@@ -337,13 +340,20 @@ impl Node {
     /// Returns the leader, waiting for one if necessary.
     async fn wait_for_leader(&self, deadline: Instant) -> Result<u64> {
         let mut metrics = self.raft().metrics();
-        let current = metrics.wait_for(|m| m.current_leader.is_some() || m.running_state.is_err());
-        let current = tokio::time::timeout_at(deadline, current).await.map_err(|_| Error::TimedOut)?;
-        let current = current.map_err(|_| Error::Stopped)?;
-        if current.running_state.is_err() {
-            return Err(Error::Stopped);
+        loop {
+            // Every write comes here, so this does not copy the metrics, as `wait_until` would.
+            {
+                let current = metrics.borrow_and_update();
+                if current.running_state.is_err() {
+                    return Err(Error::Stopped);
+                }
+                if let Some(leader) = current.current_leader {
+                    return Ok(leader);
+                }
+            }
+            let changed = tokio::time::timeout_at(deadline, metrics.changed()).await.map_err(|_| Error::TimedOut)?;
+            changed.map_err(|_| Error::Stopped)?;
         }
-        current.current_leader.ok_or(Error::NoLeader)
     }
 
     /// Waits for the leader's response until the deadline. A hung leader keeps its connections open, so only the next
@@ -356,7 +366,7 @@ impl Node {
     ) -> Result<Result<T, Status>> {
         let mut metrics = self.raft().server_metrics();
         let replaced = async {
-            let _ = metrics.wait_for(|m| m.current_leader != Some(leader)).await;
+            let _ = metrics.wait_until(|m| m.current_leader != Some(leader)).await;
             // A leader that transferred leadership still responds.
             tokio::time::sleep(OLD_LEADER_GRACE).await;
         };
@@ -373,7 +383,7 @@ impl Node {
     }
 
     fn channel(&self, id: u64) -> Option<Channel> {
-        let membership = self.raft().metrics().borrow().membership_config.clone();
+        let membership = self.raft().metrics().borrow_watched().membership_config.clone();
         self.0.peers.channel(id, membership.membership().get_node(&id)?).ok()
     }
 
@@ -381,8 +391,8 @@ impl Node {
     pub(crate) async fn wait_stopped(&self) -> String {
         // This channel closes when Raft stops. The metrics channel, which has the reason, changes on every write and
         // would wake this task each time.
-        let _ = self.raft().server_metrics().wait_for(|_| false).await;
-        let state = self.raft().metrics().borrow().running_state.clone();
+        let _ = self.raft().server_metrics().wait_until(|_| false).await;
+        let state = self.raft().metrics().borrow_watched().running_state.clone();
         state.err().map_or_else(|| "raft has stopped".to_owned(), |error| error.to_string())
     }
 }
@@ -400,6 +410,8 @@ fn raft_config(settings: &Settings, enable_elect: bool) -> Result<Arc<Config>> {
         election_timeout_min: election_timeout / 4,
         election_timeout_max: election_timeout / 2,
         enable_elect,
+        // `campaign_as_former_leader` decides when a restarted leader campaigns.
+        enable_leader_restore: Some(false),
         install_snapshot_timeout: 120_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::Never,

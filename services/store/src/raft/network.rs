@@ -2,22 +2,18 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
-};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout};
 use openraft::network::{Backoff, RPCOption};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{AnyError, EntryPayload, RPCTypes, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::{EntryPayload, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::{Response, Status};
 use tracing::Instrument;
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::append_entries_response::Outcome;
@@ -25,8 +21,8 @@ use trireme_proto::raft::v1::peer_client::PeerClient;
 
 use super::rollback::KnownCommit;
 use super::types::{
-    Entry, LogId, Member, TypeConfig, Vote, entry_to_proto, log_id_from_proto, log_id_to_proto, meta_to_proto,
-    vote_from_proto, vote_to_proto,
+    Entry, LogId, Member, Snapshot, TypeConfig, Vote, entry_to_proto, log_id_from_proto, log_id_to_proto,
+    meta_to_proto, vote_from_proto, vote_to_proto,
 };
 use crate::error::{Error, Result};
 
@@ -34,9 +30,9 @@ use crate::error::{Error, Result};
 pub(super) const MAX_PEER_MESSAGE_BYTES: usize = 64 << 20;
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// The timeout for appending entries on a member.
-const APPEND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for transferring and installing a snapshot.
-const SNAPSHOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) type Client = PeerClient<Channel>;
 
@@ -67,7 +63,7 @@ pub(crate) struct Peers {
     tls: Option<Arc<rustls::ClientConfig>>,
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
     unreachable_members: Arc<Mutex<HashSet<u64>>>,
-    /// Shared, because openraft replaces its clients at every membership change but remembers their progress.
+    /// Shared, because openraft has several clients for each member, and replaces them, but remembers their progress.
     progress: Arc<Mutex<HashMap<u64, Progress>>>,
     /// Notified whenever a member rejects an append because it has lost acknowledged entries.
     reversion: Arc<Notify>,
@@ -80,7 +76,7 @@ pub(crate) struct Peers {
 #[derive(Default)]
 struct Progress {
     /// The leadership that the other fields apply to.
-    vote: Vote,
+    vote: Option<Vote>,
     last: Option<LogId>,
     /// The member has since lost acknowledged entries.
     reverted: bool,
@@ -108,7 +104,8 @@ impl Peers {
     /// The members that have lost entries which they acknowledged to this member in `term`.
     pub(super) fn reverted_members(&self, term: u64) -> BTreeSet<u64> {
         let by_member = self.progress.lock();
-        let reverted = by_member.iter().filter(|(_, p)| p.reverted && p.vote.leader_id.term == term);
+        let reverted =
+            by_member.iter().filter(|(_, p)| p.reverted && p.vote.is_some_and(|vote| vote.leader_id.term == term));
         reverted.map(|(id, _)| *id).collect()
     }
 
@@ -149,7 +146,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { target, member: node.clone(), peers: self.clone(), in_flight: None }
+        Peer { target, member: node.clone(), peers: self.clone() }
     }
 }
 
@@ -158,43 +155,35 @@ pub(crate) struct Peer {
     target: u64,
     member: Member,
     peers: Peers,
-    in_flight: Option<InFlight>,
 }
 
-/// An append in flight. openraft times out after one heartbeat interval and retries. The request continues regardless,
-/// so that a large message can reach a slow member at all.
-struct InFlight {
-    vote: Vote,
-    prev: Option<LogId>,
-    last: Option<LogId>,
-    response: tokio::task::JoinHandle<Result<tonic::Response<pb::AppendEntriesResponse>, Status>>,
-}
+type RpcError = RPCError<TypeConfig>;
+type Unreachable = openraft::errors::Unreachable<TypeConfig>;
 
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        self.response.abort();
-    }
-}
-
-type RpcError<E = RaftError<u64>> = RPCError<u64, Member, E>;
-
-fn unreachable(error: &Error) -> Unreachable {
-    Unreachable::from(AnyError::new(error))
-}
-
-fn rpc_error<E: std::error::Error>(status: &Status) -> RpcError<E> {
+fn rpc_error(status: &Status) -> RpcError {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::FailedPrecondition => Unreachable::new(status).into(),
         _ => NetworkError::new(status).into(),
     }
 }
 
+/// Waits for a response until the timeout. openraft itself waits for as long as a call lasts.
+async fn respond_within<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    match tokio::time::timeout(timeout, call).await {
+        Ok(response) => response.map(Response::into_inner),
+        Err(_) => Err(Status::deadline_exceeded(format!("no response within {timeout:?}"))),
+    }
+}
+
 impl Peer {
     fn client(&self) -> Result<Client, Unreachable> {
-        self.peers.client(self.target, &self.member).map_err(|e| unreachable(&e))
+        self.peers.client(self.target, &self.member).map_err(|e| Unreachable::new(&e))
     }
 
-    fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<InFlight, Unreachable> {
+    async fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<pb::AppendEntriesResponse, RpcError> {
         let mut client = self.client()?;
         let span = replication_span(&self.member.name, &rpc.entries, self.peers.traced_until);
         let message = pb::AppendEntriesRequest {
@@ -205,14 +194,14 @@ impl Peer {
             entries: rpc.entries.iter().map(entry_to_proto).collect(),
             target: self.target,
         };
-        let mut request = Request::new(message);
-        request.set_timeout(APPEND_TIMEOUT);
-        let response = tokio::spawn(async move { client.append_entries(request).await }.instrument(span));
-        Ok(InFlight { vote: rpc.vote, prev: rpc.prev_log_id, last, response })
+        let response = respond_within(APPEND_TIMEOUT, client.append_entries(message)).instrument(span).await;
+        self.peers.record_reachability(self.target, &self.member, response.as_ref().map(drop));
+        response.map_err(|status| rpc_error(&status))
     }
 
     /// Reads or updates what the member has acknowledged to the leadership `vote`.
     fn with_progress<T>(&self, vote: Vote, access: impl FnOnce(&mut Progress) -> T) -> T {
+        let vote = Some(vote);
         let mut by_member = self.peers.progress.lock();
         let progress = by_member.entry(self.target).or_default();
         if progress.vote < vote {
@@ -224,22 +213,16 @@ impl Peer {
 
     /// Handles a member that has lost entries it had acknowledged. openraft would stop the leader over this, so the
     /// member is reported as unreachable until [`super::rollback`] has started a new term.
-    fn handle_log_reversion(&self, vote: Vote, missing: Option<LogId>) -> Unreachable {
+    fn handle_log_reversion(&self, vote: Vote, missing: LogId) -> Unreachable {
         if !self.with_progress(vote, |progress| std::mem::replace(&mut progress.reverted, true)) {
             tracing::warn!(
                 member = self.member.name,
-                entry = missing.map(|id| id.index),
+                entry = missing.index,
                 "a member lost data that it had acknowledged; it will catch up after the next election"
             );
         }
         self.peers.reversion.notify_one();
-        unreachable(&Error::Corrupt("the member lost data that it had acknowledged".into()))
-    }
-
-    fn request<T>(message: T, option: &RPCOption) -> Request<T> {
-        let mut request = Request::new(message);
-        request.set_timeout(option.hard_ttl());
-        request
+        Unreachable::from_string("the member lost data that it had acknowledged")
     }
 }
 
@@ -251,59 +234,43 @@ fn replication_span(peer: &str, entries: &[Entry], traced_until: u64) -> tracing
     crate::trace::replicate_span(peer, proposals.flatten().map(|p| &p.traceparent))
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = tokio::fs::File;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        let last = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
-        // Reuse a request for the same entries or a prefix of them, but never a plain heartbeat in place of entries.
-        let is_prefix = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
-        let is_reusable = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && is_prefix(sent);
-        if !self.in_flight.as_ref().is_some_and(is_reusable) {
-            self.in_flight = Some(self.send(&rpc, last)?);
-        }
-        let Some(sent) = &mut self.in_flight else { return Err(unreachable(&Error::Stopped).into()) };
-        let (sent_prev, sent_last, response) = (sent.prev, sent.last, (&mut sent.response).await);
-        self.in_flight = None;
-        let response = response.unwrap_or_else(|e| Err(Status::unavailable(e.to_string())));
-        self.peers.record_reachability(self.target, &self.member, response.as_ref().map(drop));
-        let response = response.map_err(|s| rpc_error(&s))?.into_inner();
-        let outcome = response.outcome();
-        if outcome == Outcome::Conflict && sent_prev <= self.with_progress(rpc.vote, |progress| progress.last) {
-            return Err(self.handle_log_reversion(rpc.vote, sent_prev).into());
-        }
-        let matched = match outcome {
-            Outcome::Success => sent_last,
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        // Heartbeats travel beside the entries, so a conflict says nothing about what is acknowledged meanwhile.
+        let acknowledged = self.with_progress(rpc.vote, |progress| progress.last);
+        let response = self.send(&rpc).await?;
+
+        let matched = match response.outcome() {
+            Outcome::Success => rpc.last_log_id(),
             Outcome::Partial => response.matching.map(log_id_from_proto),
-            _ => None,
+            Outcome::HigherVote => {
+                return Ok(Err(AppendError::HigherVote(vote_from_proto(response.vote.unwrap_or_default()))));
+            }
+            Outcome::Conflict => {
+                let Some(missing) = rpc.prev_log_id else {
+                    return Err(Unreachable::from_string("the member rejected the start of the log").into());
+                };
+                if Some(missing) <= acknowledged {
+                    return Err(self.handle_log_reversion(rpc.vote, missing).into());
+                }
+                return Ok(Err(AppendError::Conflict { log_id: missing, hint: None }));
+            }
         };
         self.with_progress(rpc.vote, |progress| progress.last = progress.last.max(matched));
-        // The request in flight may have carried fewer entries than are requested now.
-        if outcome == Outcome::Success && sent_last != last {
-            return Ok(AppendEntriesResponse::PartialSuccess(sent_last));
-        }
-        Ok(match outcome {
-            Outcome::Success => AppendEntriesResponse::Success,
-            Outcome::Partial => AppendEntriesResponse::PartialSuccess(response.matching.map(log_id_from_proto)),
-            Outcome::Conflict => AppendEntriesResponse::Conflict,
-            Outcome::HigherVote => {
-                AppendEntriesResponse::HigherVote(vote_from_proto(response.vote.unwrap_or_default()))
-            }
-        })
+        Ok(Ok(matched))
     }
 
-    async fn install_snapshot(
+    async fn vote(
         &mut self,
-        _rpc: InstallSnapshotRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RpcError<RaftError<u64, openraft::error::InstallSnapshotError>>> {
-        // Snapshots are sent in one piece, by `full_snapshot`.
-        Err(unreachable(&Error::Unsupported("snapshots are sent as one stream")).into())
-    }
-
-    async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, RpcError> {
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client()?;
         let message = pb::VoteRequest {
             cluster_id: self.peers.cluster_id,
@@ -311,7 +278,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             last_log_id: rpc.last_log_id.as_ref().map(log_id_to_proto),
             target: self.target,
         };
-        let response = client.vote(Self::request(message, &option)).await.map_err(|s| rpc_error(&s))?.into_inner();
+        let response = respond_within(option.hard_ttl(), client.vote(message)).await.map_err(|s| rpc_error(&s))?;
         Ok(VoteResponse {
             vote: vote_from_proto(response.vote.unwrap_or_default()),
             // The request is sent even if this member cannot win, because a voter with a longer log makes it back off.
@@ -323,10 +290,10 @@ impl RaftNetwork<TypeConfig> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
         let (chunks, stream) = mpsc::channel(4);
         let first = pb::SnapshotChunk {
@@ -337,7 +304,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             ..Default::default()
         };
         let last = snapshot.meta.last_log_id;
-        let mut file = *snapshot.snapshot;
+        let mut file = snapshot.snapshot;
         let reading = async move {
             let mut chunk = first;
             loop {
@@ -361,7 +328,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             if member_vote == vote {
                 self.with_progress(vote, |progress| progress.last = progress.last.max(last));
             }
-            Ok::<_, StreamingError<TypeConfig, Fatal<u64>>>(SnapshotResponse::new(member_vote))
+            Ok::<_, StreamingError<TypeConfig>>(SnapshotResponse::new(member_vote))
         };
         tokio::select! {
             result = tokio::time::timeout(SNAPSHOT_TIMEOUT, sending) => match result {
@@ -374,7 +341,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(std::time::Duration::from_millis(100)))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 }

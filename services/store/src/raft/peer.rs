@@ -1,7 +1,7 @@
 //! The Raft server for the other members.
 use std::sync::atomic::Ordering;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tonic::{Request, Response, Status, Streaming};
 use trireme_proto::raft::v1 as pb;
 use trireme_proto::raft::v1::append_entries_response::Outcome;
@@ -74,15 +74,16 @@ impl Peer for PeerService {
             leader_commit,
             entries,
         };
+        let last = rpc.last_log_id();
         let mut response = pb::AppendEntriesResponse::default();
         match self.node.raft().append_entries(rpc).await.map_err(stopped)? {
-            AppendEntriesResponse::Success => response.set_outcome(Outcome::Success),
-            AppendEntriesResponse::PartialSuccess(matching) => {
+            Ok(matching) if matching == last => response.set_outcome(Outcome::Success),
+            Ok(matching) => {
                 response.set_outcome(Outcome::Partial);
                 response.matching = matching.as_ref().map(log_id_to_proto);
             }
-            AppendEntriesResponse::Conflict => response.set_outcome(Outcome::Conflict),
-            AppendEntriesResponse::HigherVote(vote) => {
+            Err(AppendError::Conflict { .. }) => response.set_outcome(Outcome::Conflict),
+            Err(AppendError::HigherVote(vote)) => {
                 response.set_outcome(Outcome::HigherVote);
                 response.vote = Some(vote_to_proto(&vote));
             }
@@ -158,7 +159,7 @@ impl Peer for PeerService {
     async fn campaign(&self, request: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
         self.check_cluster_id(request.into_inner().cluster_id)?;
         self.check_can_vote()?;
-        self.node.raft().trigger().elect().await.map_err(stopped)?;
+        self.node.raft().trigger().elect(false).await.map_err(stopped)?;
         Ok(Response::new(pb::CampaignResponse {}))
     }
 

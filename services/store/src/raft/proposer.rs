@@ -1,15 +1,15 @@
 //! Batches the commands that arrive during a write into one log entry, so that many clients share one fsync and one
 //! replication round. Each command has its own outcome.
-use std::pin::pin;
 use std::sync::Arc;
 
-use openraft::error::{ClientWriteError, RaftError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, RaftError};
+use tokio::sync::Semaphore;
 use trireme_service::tasks;
 
 use super::batching::{Batches, Committed, Responder};
+use super::has_one_voter;
 use super::types::{Batch, Proposal, Raft};
-use super::{REQUEST_TIMEOUT, has_one_voter};
 use crate::error::Error;
 
 /// The number of entries in flight: one is written locally while the previous one is replicated.
@@ -31,42 +31,18 @@ pub(super) async fn run(raft: Raft, mut batches: Batches) {
         batch_commands.record(proposals.len() as f64);
 
         // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
-        if has_one_voter(&server_metrics.borrow().membership_config) {
+        if has_one_voter(&server_metrics.borrow_watched().membership_config) {
             write(&raft, proposals, responders).await;
             continue;
         }
 
         // With several, the next entry is written to the local disk while this one is replicated.
-        tasks::detach(write_with_permit(raft.clone(), proposals, responders, permit));
+        let raft = raft.clone();
+        tasks::detach(async move {
+            write(&raft, proposals, responders).await;
+            drop(permit);
+        });
     }
-}
-
-/// Holds a permit while a batch is written, but no longer than this member is the leader.
-///
-/// openraft never completes the write of a deposed leader whose log is replaced by a snapshot. If such writes kept their
-/// permits, the member would accept no write once it was elected again.
-async fn write_with_permit(
-    raft: Raft,
-    proposals: Vec<Proposal>,
-    responders: Vec<Responder>,
-    permit: OwnedSemaphorePermit,
-) {
-    let mut metrics = raft.server_metrics();
-    let vote = metrics.borrow().vote;
-    let deposed = async {
-        // This fails only if Raft has stopped, which also ends the write.
-        let _ = metrics.wait_for(|m| m.vote != vote).await;
-    };
-
-    let mut written = pin!(write(&raft, proposals, responders));
-    tokio::select! {
-        biased;
-        () = &mut written => return,
-        () = deposed => drop(permit),
-    }
-
-    // The next leader may still commit the entry. After the timeout no request waits for that.
-    let _ = tokio::time::timeout(REQUEST_TIMEOUT, written).await;
 }
 
 /// Appends a batch to the log as one entry. Once that is committed and applied, each responder gets its command's outcome.
@@ -83,9 +59,11 @@ async fn write(raft: &Raft, proposals: Vec<Proposal>, responders: Vec<Responder>
         // Every command in the entry gets the same error.
         Err(error) => {
             let error = match error {
-                // This member is no longer the leader. The entry may be in another member's log and still commit, so
-                // the error is not `NotLeader`, which callers retry.
-                RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
+                // The entry was not appended, because this member is not the leader or no quorum has responded lately.
+                RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::NotLeader,
+                // The entry may be in another member's log and still commit, so the error is not `NotLeader`, which
+                // callers retry.
+                RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Error::LeaderChanged,
                 RaftError::APIError(other) => Error::raft("failed to write")(other),
                 RaftError::Fatal(_) => Error::Stopped,
             };

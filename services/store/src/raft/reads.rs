@@ -3,7 +3,8 @@
 //! that it must see.
 use std::time::Duration;
 
-use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::ReadPolicy;
+use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use trireme_proto::raft::v1 as pb;
@@ -47,11 +48,11 @@ async fn next_round(queue: &mpsc::Sender<ReadWaiter>) -> Result<(u64, u64)> {
 pub(super) async fn confirm_leadership(raft: Raft) -> Result<(u64, u64)> {
     let deadline = Instant::now() + QUORUM_TIMEOUT;
     loop {
-        match raft.get_read_log_id().await {
-            Ok((index, _)) => return Ok(index.map_or((0, 0), |id| (id.index, id.leader_id.term))),
+        match raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+            Ok((id, _)) => return Ok((id.index(), id.committed_leader_id().term)),
             Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => return Err(Error::NotLeader),
-            Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => return Err(Error::NotLeader),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 if Instant::now() >= deadline {
                     return Err(Error::TimedOut);
                 }

@@ -11,11 +11,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::CommittedLeaderId;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
-use super::types::{LogId, Vote};
+use super::types::{LogId, Vote, log_id};
 use super::{Node, has_one_voter};
 use crate::error::{Error, Result};
 
@@ -48,7 +47,7 @@ impl Node {
             tokio::time::sleep(self.0.settings.election_timeout).await;
         } else if self.can_vote() {
             // This fails only if Raft has stopped.
-            let _ = self.raft().trigger().elect().await;
+            let _ = self.raft().trigger().elect(false).await;
         }
         // A snapshot transfer pauses elections.
         let _no_transfer = self.0.snapshot_lock.lock().await;
@@ -97,8 +96,12 @@ impl Node {
     /// Gives up leadership, so that an election follows. openraft has no call for this, so the leader votes in the next
     /// term for ID 0, which no member has.
     async fn step_down(&self, term: u64) -> Result<()> {
-        let last_log_id = LogId::new(CommittedLeaderId::new(term + 1, 0), 0);
-        let request = VoteRequest::new(Vote::new(term + 1, 0), Some(last_log_id));
+        let request = VoteRequest {
+            vote: Vote::new(term + 1, 0),
+            last_log_id: Some(log_id(term + 1, 0, 0)),
+            // Without its own consent, a leader refuses every candidate while a quorum responds to it.
+            leadership_transfer_from: Some(Vote::new_committed(term, self.id())),
+        };
         self.raft().vote(request).await.map(drop).map_err(|_| Error::Stopped)
     }
 }

@@ -4,10 +4,8 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use openraft::{CommittedLeaderId, Membership, StoredMembership};
-
 use super::snapshot_store::SnapshotStore;
-use super::types::{LogId, Member, SnapshotMeta};
+use super::types::{self, LogId, Member, SnapshotMeta, StoredMembership, new_membership};
 use super::wal::{Contents, Wal};
 use crate::data_dir::{self, SEED_FILE};
 use crate::error::{Error, Result};
@@ -15,7 +13,7 @@ use crate::mvcc::{SnapshotReader, State};
 
 /// The log position of a seed. No leader has term 0, so it is distinct from every real entry.
 pub(super) fn log_id() -> LogId {
-    LogId::new(CommittedLeaderId::new(0, 0), 1)
+    types::log_id(0, 0, 1)
 }
 
 /// Whether a data directory has a seed.
@@ -45,9 +43,9 @@ pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Membe
 
     let store = SnapshotStore::open(&dir.join("snap"), cluster_id)?;
     let last_log_id = Some(log_id());
-    let membership = Membership::new(vec![members.keys().copied().collect()], members.clone());
+    let membership = new_membership(vec![members.keys().copied().collect()], members.clone());
     let last_membership = StoredMembership::new(last_log_id, membership);
-    store.save(&state, &SnapshotMeta { last_log_id, last_membership, snapshot_id: store.name(last_log_id) })?;
+    store.save(&state, &SnapshotMeta { last_log_id, last_membership })?;
     data_dir::remove_durably(dir, SEED_FILE)?;
     tracing::info!(revision = state.revision, keys = state.key_count(), "restored from a backup");
     Ok(())

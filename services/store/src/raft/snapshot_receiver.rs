@@ -1,7 +1,6 @@
 //! Receives a snapshot from the leader and verifies it before Raft acts on it.
 use std::io::{BufReader, Seek as _};
 
-use openraft::Snapshot;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt as _;
 use tonic::Streaming;
@@ -9,7 +8,8 @@ use trireme_proto::raft::v1 as pb;
 use trireme_service::tasks;
 
 use super::Node;
-use super::types::{LogId, Vote, meta_from_proto, vote_from_proto};
+use super::types::{LogId, Snapshot, Vote, meta_from_proto, vote_from_proto};
+use crate::data_dir::create_private;
 use crate::error::{Error, Result};
 use crate::mvcc::SnapshotReader;
 
@@ -24,17 +24,28 @@ impl Node {
         let meta = meta_from_proto(first.meta.unwrap_or_default());
         let _guard = self.0.snapshot_lock.lock().await;
         let _paused = ElectionPause::new(self);
-        let mut file = self.raft().begin_receiving_snapshot().await.map_err(|_| Error::Stopped)?;
+        let mut file = self.create_unlinked_file().await?;
         file.write_all(&first.data).await?;
         while let Some(chunk) = rest.message().await? {
             file.write_all(&chunk.data).await?;
         }
         file.flush().await?;
         // A cancelled stream ends like a complete one; only the file's digest distinguishes them.
-        let verified = verify(*file, meta.last_log_id).await;
+        let verified = verify(file, meta.last_log_id).await;
         let file = verified.inspect_err(|error| tracing::warn!(%error, "discarded a received snapshot"))?;
-        let snapshot = Snapshot { meta, snapshot: Box::new(file) };
+        let snapshot = Snapshot { meta, snapshot: file };
         Ok(self.raft().install_full_snapshot(vote, snapshot).await.map_err(|_| Error::Stopped)?.vote)
+    }
+
+    /// A file that disappears when it is closed, whatever happens. The caller must hold `snapshot_lock`.
+    async fn create_unlinked_file(&self) -> Result<File> {
+        let path = self.0.settings.data_dir.join("snap/received.tmp");
+        let create = move || {
+            let file = create_private(&path)?;
+            std::fs::remove_file(&path)?;
+            Ok(File::from_std(file))
+        };
+        tasks::blocking(create).await?
     }
 }
 

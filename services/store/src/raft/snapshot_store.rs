@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use openraft::Snapshot;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use trireme_proto::raft::v1 as pb;
 
 use super::paced_file::PacedFile;
-use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto, meta_to_proto};
+use super::types::{LogId, Snapshot, SnapshotMeta, meta_from_proto, meta_to_proto, snapshot_name};
 use crate::data_dir::{create_dir_durably, create_private, list_dir};
 use crate::error::{Error, Result};
 use crate::mvcc::{SnapshotReader, State, write_snapshot};
@@ -90,12 +89,6 @@ impl SnapshotStore {
         self.dir.join(format!("{}.tmp", self.temp_counter.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// The file name, without its extension, of a snapshot that ends at `last`. Names sort by that entry.
-    pub(super) fn name(&self, last: Option<LogId>) -> String {
-        let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
-        format!("{index:016x}-{term:016x}")
-    }
-
     /// Lists the snapshots, newest first.
     fn list(&self) -> Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
@@ -155,7 +148,7 @@ impl SnapshotStore {
 
     /// Renames a synced temporary file to be the latest snapshot, and removes older ones.
     pub(super) fn commit(&self, temp: &Path, last: Option<LogId>) -> Result<PathBuf> {
-        let path = self.dir.join(format!("{}.snap", self.name(last)));
+        let path = self.dir.join(format!("{}.snap", snapshot_name(last)));
         for damaged in self.damaged.lock().iter() {
             // Use a hard link, since the new snapshot may replace the original name.
             let broken = damaged.with_extension("snap.broken");
@@ -184,11 +177,11 @@ impl SnapshotStore {
         reader.read()
     }
 
-    pub(super) fn open_stored(&self, path: &Path) -> Result<Snapshot<TypeConfig>> {
+    pub(super) fn open_stored(&self, path: &Path) -> Result<Snapshot> {
         let open = || {
             let reader = SnapshotReader::open(BufReader::new(File::open(path)?))?;
             let meta = reader.head().meta.clone().map(meta_from_proto).unwrap_or_default();
-            Ok(Snapshot { meta, snapshot: Box::new(tokio::fs::File::from_std(File::open(path)?)) })
+            Ok(Snapshot { meta, snapshot: tokio::fs::File::from_std(File::open(path)?) })
         };
         open().map_err(|e: Error| e.with_path(path))
     }

@@ -1,6 +1,8 @@
 //! Decides when to take a snapshot, and how much of the log to purge or evict from memory.
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
+
 use super::{Inner, Node};
 
 /// The minimum size in bytes of the log entries between snapshots.
@@ -21,7 +23,7 @@ impl Node {
             log.evict(self.view().applied_index, MAX_CACHED_BYTES);
             let (snapshot_index, purged) = {
                 let metrics = raft.metrics();
-                let m = metrics.borrow();
+                let m = metrics.borrow_watched();
                 (m.snapshot.map_or(0, |id| id.index), m.purged.map_or(0, |id| id.index))
             };
             let (bytes, entries) = log.size_after(snapshot_index);

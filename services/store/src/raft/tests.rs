@@ -2,7 +2,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use prost::Message;
 use trireme_proto::etcdserverpb::PutRequest;
 use trireme_proto::raft::v1 as pb;
@@ -39,7 +40,7 @@ pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
 struct Builder;
 
 impl StoreBuilder<TypeConfig, Log, StateMachine, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         // The suite purges without taking snapshots.
         let (_, durable) = tokio::sync::watch::channel(Some(u64::MAX));
@@ -49,16 +50,16 @@ impl StoreBuilder<TypeConfig, Log, StateMachine, tempfile::TempDir> for Builder 
     }
 }
 
-#[test]
-fn passes_the_openraft_storage_suite() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test]
+async fn passes_the_openraft_storage_suite() {
+    Suite::test_all(Builder).await.unwrap();
 }
 
 fn entry(index: u64, key: &str) -> Entry {
     let put = PutRequest { key: key.to_owned().into(), value: vec![b'x'; 100].into(), ..Default::default() };
     let command = pb::Command { op: Some(pb::command::Op::Put(put)) }.encode_to_vec().into();
     let proposal = Proposal { traceparent: "".into(), command };
-    let log_id = LogId::new(openraft::CommittedLeaderId::new(1, 1), index);
+    let log_id = log_id(1, 1, index);
     Entry { log_id, payload: openraft::EntryPayload::Normal(Batch(Arc::new([proposal]))) }
 }
 
@@ -69,7 +70,8 @@ async fn the_state_machine_starts_from_its_snapshot() {
 
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, feed) = StateMachine::open(dir.path(), 1).unwrap();
-    machine.apply((1..=10).map(|i| entry(i, &format!("k{i}")))).await.unwrap();
+    let entries = (1..=10).map(|i| Ok((entry(i, &format!("k{i}")), None)));
+    machine.apply(futures::stream::iter(entries)).await.unwrap();
     let snapshot = machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(snapshot.meta.last_log_id.map(|id| id.index), Some(10));
     let before = feed.views.borrow().state.hash(0).unwrap();
@@ -92,7 +94,7 @@ async fn evicted_entries_are_read_from_the_files() {
     // Forty entries of 1 MiB fill more than two files.
     let large = |term, index| {
         let proposal = Proposal { traceparent: "".into(), command: vec![(term + index) as u8; 1 << 20].into() };
-        let log_id = LogId::new(openraft::CommittedLeaderId::new(term, 1), index);
+        let log_id = log_id(term, 1, index);
         Entry { log_id, payload: openraft::EntryPayload::Normal(Batch(Arc::new([proposal]))) }
     };
     let mut log = open(None);
@@ -100,7 +102,7 @@ async fn evicted_entries_are_read_from_the_files() {
         log.blocking_append((first..first + 4).map(|index| large(1, index)).collect::<Vec<_>>()).await.unwrap();
     }
     // A new leader replaces entries from the middle of a frame in an earlier file.
-    log.truncate(large(1, 14).log_id).await.unwrap();
+    log.truncate_after(Some(large(1, 13).log_id)).await.unwrap();
     for index in 14..34 {
         log.blocking_append([large(2, index)]).await.unwrap();
     }

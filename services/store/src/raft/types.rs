@@ -1,11 +1,14 @@
 //! openraft's type configuration, and its wire and disk encodings.
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EntryPayload, LeaderId, Membership};
-use serde::{Deserialize, Serialize};
+use openraft::type_config::alias;
+use openraft::{EntryPayload, Membership};
 use trireme_proto::raft::v1 as pb;
 
+use super::machine::StateMachine;
 use crate::error::{Error, Result};
 
 openraft::declare_raft_types!(
@@ -15,20 +18,24 @@ openraft::declare_raft_types!(
         R = Outcomes,
         NodeId = u64,
         Node = Member,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = tokio::fs::File,
 );
 
-pub(crate) type LogId = openraft::LogId<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, Member>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
+pub(crate) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, tokio::fs::File>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// The ID of the entry that the member `leader` wrote at `index` in `term`.
+pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: leader }, index)
+}
 
 /// A cluster member, as recorded in the Raft membership.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     /// Its `--name`.
     pub name: String,
@@ -48,7 +55,7 @@ impl Member {
 }
 
 /// A proposed command.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Proposal {
     /// The trace context of the proposing span; empty if the write is not traced.
     pub(crate) traceparent: Arc<str>,
@@ -57,13 +64,19 @@ pub(crate) struct Proposal {
 }
 
 /// Commands that are written to the log together.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Batch(pub(crate) Arc<[Proposal]>);
 
+/// Shows no command, because commands contain Secrets.
+impl fmt::Display for Batch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} commands", self.0.len())
+    }
+}
+
 /// The results of applying a batch, one per command. They never leave the process.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    #[serde(skip)]
     pub(crate) results: Vec<Result<pb::Reply>>,
 }
 
@@ -76,7 +89,7 @@ pub(crate) fn log_id_to_proto(id: &LogId) -> pb::LogId {
 
 pub(crate) fn log_id_from_proto(id: pb::LogId) -> LogId {
     let leader = id.leader.unwrap_or_default();
-    LogId::new(CommittedLeaderId::new(leader.term, leader.node_id), id.index)
+    log_id(leader.term, leader.node_id, id.index)
 }
 
 pub(crate) fn vote_to_proto(vote: &Vote) -> pb::Vote {
@@ -86,7 +99,7 @@ pub(crate) fn vote_to_proto(vote: &Vote) -> pb::Vote {
 
 pub(crate) fn vote_from_proto(vote: pb::Vote) -> Vote {
     let leader = vote.leader.unwrap_or_default();
-    Vote { leader_id: LeaderId::new(leader.term, leader.node_id), committed: vote.committed }
+    Vote { leader_id: LeaderId { term: leader.term, node_id: leader.node_id }, committed: vote.committed }
 }
 
 pub(crate) fn member_to_proto(id: u64, member: &Member) -> pb::Node {
@@ -106,8 +119,19 @@ fn membership_to_proto(membership: &Membership<u64, Member>) -> pb::Membership {
 
 fn membership_from_proto(membership: pb::Membership) -> Membership<u64, Member> {
     let configs = membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
-    let nodes: std::collections::BTreeMap<u64, Member> = membership.nodes.into_iter().map(member_from_proto).collect();
-    Membership::new(configs, nodes)
+    new_membership(configs, membership.nodes.into_iter().map(member_from_proto).collect())
+}
+
+/// A membership with these sets of voters. A voter that `members` lacks has no name and no URL.
+pub(crate) fn new_membership(
+    configs: Vec<BTreeSet<u64>>,
+    mut members: BTreeMap<u64, Member>,
+) -> Membership<u64, Member> {
+    for voter in configs.iter().flatten() {
+        members.entry(*voter).or_default();
+    }
+    #[expect(clippy::expect_used, reason = "the only error is a voter without a member")]
+    Membership::new(configs, members).expect("every voter has a member")
 }
 
 pub(crate) fn stored_membership_to_proto(stored: &StoredMembership) -> pb::StoredMembership {
@@ -157,11 +181,17 @@ pub(crate) fn entry_from_proto(entry: pb::Entry) -> Result<Entry> {
     Ok(Entry { log_id, payload })
 }
 
+/// The ID of a snapshot that ends at `last`, and its file name without the extension. Names sort by that entry.
+pub(crate) fn snapshot_name(last: Option<LogId>) -> String {
+    let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
+    format!("{index:016x}-{term:016x}")
+}
+
 pub(crate) fn meta_to_proto(meta: &SnapshotMeta) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_proto),
         last_membership: Some(stored_membership_to_proto(&meta.last_membership)),
-        snapshot_id: meta.snapshot_id.clone(),
+        snapshot_id: snapshot_name(meta.last_log_id),
     }
 }
 
@@ -169,7 +199,6 @@ pub(crate) fn meta_from_proto(meta: pb::SnapshotMeta) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: meta.last_log_id.map(log_id_from_proto),
         last_membership: meta.last_membership.map(stored_membership_from_proto).unwrap_or_default(),
-        snapshot_id: meta.snapshot_id,
     }
 }
 

@@ -63,7 +63,7 @@ impl Source {
                 (url, bytes)
             }
         };
-        let is_intact = format!("{:x}", Sha256::digest(&bytes)) == crd.checksum;
+        let is_intact = hex::encode(Sha256::digest(&bytes)) == crd.checksum;
         ensure!(is_intact, "{location} does not have the checksum of {URL}/{}", crd.file);
         manifests::parse(&location, &bytes)
     }
@@ -73,7 +73,7 @@ impl Source {
 fn download(url: &str) -> Result<Vec<u8>, ureq::Error> {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots = RootCerts::from(roots.iter().map(|der| Certificate::from_der(der).to_owned()));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(trireme_service::tls::ring_provider());
     let tls = TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(provider).build();
     let config = ureq::Agent::config_builder().tls_config(tls).timeout_global(Some(DOWNLOAD_TIMEOUT)).build();
     config.new_agent().get(url).call()?.body_mut().read_to_vec()
@@ -97,7 +97,7 @@ mod tests {
             BufReader::new(&stream).lines().map(Result::unwrap).find(String::is_empty);
             write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
         });
-        let checksum = format!("{:x}", Sha256::digest("kind: A"));
+        let checksum = hex::encode(Sha256::digest("kind: A"));
         source.read(&Crd { checksum: &checksum, file: "a.yaml" }).map_err(|error| format!("{error:#}"))
     }
 

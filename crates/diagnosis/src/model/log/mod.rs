@@ -167,7 +167,7 @@ impl<'a> Log<'a> {
         let (is_previous, lines) = prefers_previous.then(|| read(true)).flatten().or_else(|| read(false))?;
         // A container that has exited had no chance to repeat its error.
         let is_running = !is_previous && status["state"]["running"].is_object();
-        let state = pace::state(&lines, Some(facts.now).filter(|_| is_running));
+        let state = pace::state(&lines, is_running.then_some(facts.now));
         let container = pod.container(name);
         let mut log = Self { pod, container, is_previous, has_ended: !is_running, lines, state, has_onset: true };
 

@@ -151,7 +151,7 @@ fn record_file(state: &StateDir) -> PathBuf {
 fn this_machine() -> Machine {
     // A hypervisor changes the second in a clone, even if the operator forgets the first. Both are confidential.
     let ids = ["/etc/machine-id", "/sys/class/dmi/id/product_uuid"].map(|file| fs::read(file).unwrap_or_default());
-    Machine { id: format!("{:x}", Sha256::digest(ids.concat())), hostname: hostname() }
+    Machine { id: hex::encode(Sha256::digest(ids.concat())), hostname: hostname() }
 }
 
 /// The host's name for the operator, and a random part, since several machines may have that name.

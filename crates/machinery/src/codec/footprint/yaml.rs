@@ -43,8 +43,8 @@ fn measure(text: &str, limit: &Footprint) -> Result<Footprint, Error> {
         && let Some(Ok((event, _))) = parser.next_event()
     {
         let is_copy = match event {
-            Event::Scalar(text, style, anchor, _) => {
-                let is_plain = style == ScalarStyle::Plain;
+            Event::Scalar { value: text, style, anchor_id: anchor, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 let is_null = is_plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 let is_key = start_node(&mut total, &mut stack, is_null);
                 let before = total;
@@ -57,7 +57,7 @@ fn measure(text: &str, limit: &Footprint) -> Result<Footprint, Error> {
                 }
                 record_anchor(&mut total, &mut anchors, anchor, before, is_null)
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Some(&(contents, is_object)) = anchors.get(&anchor) else { break };
                 if start_node(&mut total, &mut stack, is_object) {
                     total.add_key(0);
@@ -65,22 +65,22 @@ fn measure(text: &str, limit: &Footprint) -> Result<Footprint, Error> {
                 total.add(contents);
                 true
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 start_node(&mut total, &mut stack, false);
                 stack.push(Open { is_list: true, len: 0, anchor, before: total });
                 total.bytes += LIST_BYTES;
                 false
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 start_node(&mut total, &mut stack, true);
                 stack.push(Open { is_list: false, len: 0, anchor, before: total });
                 false
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(open) = stack.pop() else { break };
                 record_anchor(&mut total, &mut anchors, open.anchor, open.before, !open.is_list)
             }
-            Event::DocumentEnd | Event::StreamEnd => break,
+            Event::DocumentEnd { .. } | Event::StreamEnd { .. } => break,
             _ => false,
         };
         if is_copy && total.exceeds(limit) {

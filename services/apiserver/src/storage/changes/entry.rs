@@ -90,7 +90,7 @@ impl Decoder<'_> {
             return None;
         }
         let before = self.decode_json(&target, previous).await;
-        let after = self.decode_json(&target, Some(version).filter(|_| action != Action::Deleted)).await;
+        let after = self.decode_json(&target, (action != Action::Deleted).then_some(version)).await;
         let old = before.as_deref().and_then(Members::parse);
         let new = after.as_deref().and_then(Members::parse);
         let status_only = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| is_status_only(old, new));

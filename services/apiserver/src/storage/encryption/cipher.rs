@@ -9,10 +9,12 @@
 use std::marker::PhantomData;
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockCipher, BlockDecryptMut, BlockEncryptMut, KeyInit, KeyIvInit as _};
+use aes::cipher::{
+    BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt as _, BlockModeEncrypt as _, KeyInit, KeyIvInit as _,
+};
 use aes::{Aes128, Aes192, Aes256};
 use crypto_secretbox::XSalsa20Poly1305;
-use crypto_secretbox::aead::Aead;
+use crypto_secretbox::aead::{Aead, KeyInit as _};
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 /// A cipher with its key.
@@ -81,16 +83,16 @@ impl Cipher for LessSafeKey {
     }
 }
 
-impl<C: BlockCipher + BlockEncryptMut + BlockDecryptMut + KeyInit + Send + Sync> Cipher for Cbc<C> {
+impl<C: BlockCipherEncrypt + BlockCipherDecrypt + KeyInit + Send + Sync> Cipher for Cbc<C> {
     fn encrypt(&self, _: &str, value: &[u8]) -> Option<Vec<u8>> {
         let iv: [u8; 16] = rand::random();
-        let text = cbc::Encryptor::<C>::new_from_slices(&self.0, &iv).ok()?.encrypt_padded_vec_mut::<Pkcs7>(value);
+        let text = cbc::Encryptor::<C>::new_from_slices(&self.0, &iv).ok()?.encrypt_padded_vec::<Pkcs7>(value);
         Some([&iv[..], &text].concat())
     }
 
     fn decrypt(&self, _: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
         let (iv, text) = encrypted.split_first_chunk::<16>()?;
-        cbc::Decryptor::<C>::new_from_slices(&self.0, iv).ok()?.decrypt_padded_vec_mut::<Pkcs7>(text).ok()
+        cbc::Decryptor::<C>::new_from_slices(&self.0, iv).ok()?.decrypt_padded_vec::<Pkcs7>(text).ok()
     }
 }
 

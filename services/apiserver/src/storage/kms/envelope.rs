@@ -9,7 +9,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rand::RngCore as _;
+use rand::Rng as _;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Prk};
 use trireme_machinery::names;

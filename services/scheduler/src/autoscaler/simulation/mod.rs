@@ -14,7 +14,7 @@ use std::ops::Range;
 use jiff::SignedDuration;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use trireme_node_pools::backoff::{Backoffs, Scaling};
 use trireme_node_pools::{NodePool, is_draining, is_node_bound};
 

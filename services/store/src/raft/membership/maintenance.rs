@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver as _;
 
 use super::ClusterConfig;
 use crate::error::Result;
 use crate::raft::Node;
-use crate::raft::types::{LogId, Member, StoredMembership};
+use crate::raft::types::{Member, StoredMembership, log_id};
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -24,7 +25,7 @@ impl Node {
     /// voters.
     pub(in crate::raft) async fn maintain_membership(self) {
         let mut metrics = self.raft().server_metrics();
-        while metrics.wait_for(|metrics| !is_complete(&metrics.membership_config)).await.is_ok() {
+        while metrics.wait_until(|metrics| !is_complete(&metrics.membership_config)).await.is_ok() {
             tokio::time::sleep(MAINTENANCE_INTERVAL).await;
             if self.cluster_status().is_leader
                 && !self.is_transferring_leadership()
@@ -61,7 +62,7 @@ impl Node {
     /// The members that have acknowledged entries but are not yet recorded as started, with their names and client
     /// URLs.
     async fn newly_started(&self, config: &ClusterConfig) -> BTreeMap<u64, Member> {
-        let progress = self.raft().metrics().borrow().replication.clone().unwrap_or_default();
+        let progress = self.raft().metrics().borrow_watched().replication.clone().unwrap_or_default();
         let mut started = BTreeMap::new();
         for (id, member) in &config.members {
             if !member.has_started()
@@ -80,7 +81,7 @@ impl Node {
     pub(crate) async fn wait_removed(&self) {
         let mut metrics = self.raft().server_metrics();
         loop {
-            drop(metrics.wait_for(|it| !it.state.is_leader() || it.current_leader != Some(self.id())).await);
+            drop(metrics.wait_until(|it| !it.state.is_leader() || it.current_leader != Some(self.id())).await);
             tokio::time::sleep(self.0.settings.election_timeout).await;
             if self.0.leader_contacted.swap(false, Ordering::Relaxed) || self.cluster_status().is_leader {
                 continue;
@@ -90,7 +91,7 @@ impl Node {
             // IDs are never reused, so a later committed membership without this one is final.
             let (listed_at, members) = match (is_listed(&effective), self.0.settings.is_initial_member) {
                 (true, _) => (*effective.log_id(), ClusterConfig::from(&effective).members),
-                (false, true) => (Some(LogId::default()), self.0.settings.members.clone()),
+                (false, true) => (Some(log_id(0, 0, 0)), self.0.settings.members.clone()),
                 (false, false) => continue,
             };
             let reports = self.collect_reports(&members).await;

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::ChangeMembers;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 use tonic::Code;
 use trireme_proto::raft::v1 as pb;
@@ -40,7 +41,7 @@ pub(super) fn is_established_voter(stored: &StoredMembership, id: u64) -> bool {
 impl Node {
     /// The latest membership in this member's log.
     pub(crate) fn cluster_config(&self) -> ClusterConfig {
-        ClusterConfig::from(&*self.raft().metrics().borrow().membership_config)
+        ClusterConfig::from(&*self.raft().metrics().borrow_watched().membership_config)
     }
 
     /// The latest membership and the committed one. Unlike [`Node::cluster_config`], they never lag behind Raft's
@@ -147,9 +148,19 @@ impl Node {
         match commit.await.map_err(|_| Error::TimedOut)? {
             Ok(_) => Ok(()),
             Err(RaftError::Fatal(_)) => Err(Error::Stopped),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Error::LeaderChanged),
-            // The previous change still waits for a quorum.
-            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_))) => Err(Error::Unhealthy),
+            Err(RaftError::APIError(error)) => Err(match error {
+                // A change of voters can take two entries, and the first may have been written.
+                ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => Error::LeaderChanged,
+                // A new leader must first commit an entry of its own, so the caller retries.
+                ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_)) => {
+                    Error::NotLeader
+                }
+                // The previous change still waits for a quorum.
+                ClientWriteError::ChangeMembershipError(_) => Error::Unhealthy,
+                other @ ClientWriteError::PreconditionFailed(_) => {
+                    Error::raft("failed to change the membership")(other)
+                }
+            }),
         }
     }
 
@@ -185,10 +196,7 @@ mod tests {
     fn a_member_is_a_learner_until_the_joint_configuration_ends() {
         let third_votes = |configs: &[&[u64]]| {
             let configs = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
-            is_established_voter(
-                &StoredMembership::new(None, openraft::Membership::new(configs, BTreeSet::from([3]))),
-                3,
-            )
+            is_established_voter(&StoredMembership::new(None, openraft::Membership::new_with_defaults(configs, [3])), 3)
         };
         assert!(!third_votes(&[]));
         assert!(!third_votes(&[&[1, 2]]));

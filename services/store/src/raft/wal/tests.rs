@@ -2,13 +2,13 @@
 
 use super::super::frame::{FILE_HEADER_LEN, FRAME_HEADER_LEN, SECTOR_BYTES};
 use super::super::snapshot_store::DamagedSnapshot;
-use super::super::types::{LogId, Vote};
+use super::super::types::{Vote, log_id};
 use super::files::file_numbers;
 use super::*;
 
 /// Opens a log as if a snapshot covered all purged entries.
 fn open(dir: &Path) -> Result<(Wal, Contents)> {
-    let snapshot = LogId::new(openraft::CommittedLeaderId::new(1, 1), u64::MAX);
+    let snapshot = log_id(1, 1, u64::MAX);
     Wal::open(dir, (!file_numbers(dir)?.is_empty()).then_some(snapshot), &[])
 }
 
@@ -133,7 +133,7 @@ fn an_uninitialized_file_is_removed_only_after_validation() {
     let partial = file_path(dir.path(), 3);
     for partial_bytes in [&[][..], &[0; 600], b"trireme-w"] {
         std::fs::write(&partial, partial_bytes).unwrap();
-        let result = Wal::open(dir.path(), Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 9)), &[]);
+        let result = Wal::open(dir.path(), Some(log_id(1, 1, 9)), &[]);
         // The only fault is that file 2 is missing, which is not checked for an uninitialized file.
         assert!(result.is_ok() && !partial.exists());
     }
@@ -174,7 +174,7 @@ fn truncation_and_purge_persist_and_remove_old_files() {
     let (_, contents) = open(dir.path()).unwrap();
     assert_eq!(indexes(&contents), [5]);
     assert_eq!(contents.purged.map(|id| id.index), Some(4));
-    assert_eq!(contents.vote, Some(Vote { leader_id: openraft::LeaderId::new(3, 7), committed: true }));
+    assert_eq!(contents.vote, Some(Vote::new_committed(3, 7)));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn a_complete_but_corrupt_last_frame_is_rejected() {
 #[test]
 fn a_missing_log_or_snapshot_is_detected() {
     let dir = tempfile::tempdir().unwrap();
-    let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
+    let snapshot = |index| Some(log_id(1, 1, index));
     let open_error = |snapshot| Wal::open(dir.path(), snapshot, &[]).err().unwrap().to_string();
     for _ in 0..2 {
         assert!(open_error(snapshot(7)).contains("the log is missing, but there is a snapshot up to entry 7"));
@@ -256,7 +256,7 @@ fn damaged(dir: &Path, last: (u64, u64)) -> DamagedSnapshot {
 #[test]
 fn the_log_replaces_a_damaged_snapshot_that_it_covers() {
     let dir = tempfile::tempdir().unwrap();
-    let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
+    let snapshot = |index| Some(log_id(1, 1, index));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&frame(0..=9)).unwrap();
     wal.write(&pb::LogFrame { purged: entry(6).log_id, ..Default::default() }).unwrap();
@@ -312,7 +312,7 @@ fn a_log_without_its_start_is_rejected() {
 #[test]
 fn the_purge_of_an_interrupted_install_is_undone() {
     let dir = tempfile::tempdir().unwrap();
-    let snapshot = Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 3));
+    let snapshot = Some(log_id(1, 1, 3));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&frame(0..=4)).unwrap();
     for index in [2, 71] {

@@ -146,7 +146,7 @@ fn inline_to_persistent(pod: &Pod, volume: &str, source: CSIVolumeSource) -> CSI
         source.node_publish_secret_ref.map(|secret| SecretReference { name: Some(secret.name), namespace: None });
     CSIPersistentVolumeSource {
         driver: source.driver,
-        volume_handle: format!("csi-{:x}", Sha256::digest(format!("{}{volume}", view::uid(pod)))),
+        volume_handle: format!("csi-{}", hex::encode(Sha256::digest(format!("{}{volume}", view::uid(pod))))),
         fs_type: source.fs_type,
         read_only: source.read_only,
         volume_attributes: source.volume_attributes,
