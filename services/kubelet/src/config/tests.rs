@@ -55,6 +55,11 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
+fn a_number_may_be_quoted_as_in_earlier_releases() {
+    assert_eq!(resolve_with_file("maxPods: \"50\"\n", &[]).unwrap().max_pods, 50);
+}
+
+#[test]
 fn an_invalid_value_is_reported_with_its_field() {
     for (text, expected) in [
         ("systemReserved: {cpu: 10%}", "systemReserved: failed to parse quantity \"10%\""),
