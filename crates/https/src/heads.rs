@@ -1,8 +1,8 @@
 //! Rewrites the heads of HTTP/1.1 requests that Go's server accepts and actix would reject.
 //!
-//! The target is escaped, a SPDY upgrade is presented as a WebSocket one, and the headers beyond actix's limit are
-//! handed to the server separately. Only `Content-Length` is trusted to find the next head. After a chunked body or an
-//! upgrade, the rest of the connection passes unchanged.
+//! The target is escaped, a SPDY upgrade is presented as a WebSocket one, only the first `Content-Type` is kept, and the
+//! headers beyond actix's limit are handed to the server separately. Only `Content-Length` is trusted to find the next
+//! head. After a chunked body or an upgrade, the rest of the connection passes unchanged.
 //!
 //! Heads are read with actix's own parser, so the two agree on where a head ends and on what it contains.
 
@@ -169,9 +169,16 @@ impl HeadRewriter {
         let has_surplus = headers.len() > ACTIX_MAX_HEADERS && earlier.is_none();
         let mut surplus = Vec::new();
         let spdy_upgrade = find_spdy_upgrade(headers);
+        let is_content_type = |header: &Header<'_>| header.name.eq_ignore_ascii_case("content-type");
+        let first_content_type = headers.iter().position(is_content_type);
 
         // The parser rejects folded headers, so each header has one line.
         for (index, (header, line)) in headers.iter().zip(&mut lines).enumerate() {
+            // Go reads only the first.
+            if is_content_type(header) && first_content_type != Some(index) {
+                continue;
+            }
+
             if spdy_upgrade == Some(index) {
                 self.withheld.0.is_spdy.set(true);
                 output.extend_from_slice(WEBSOCKET_UPGRADE);

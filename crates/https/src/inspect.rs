@@ -206,6 +206,13 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_the_first_content_type_is_kept() {
+        let input = "PATCH / HTTP/1.1\r\nContent-Type: a/b\r\nX: y\r\ncontent-type: c/d\r\n\r\n";
+        let expected = "PATCH / HTTP/1.1\r\nContent-Type: a/b\r\nX: y\r\n\r\n";
+        assert_eq!(read_inspected(&[input]).await, (expected.to_owned(), false));
+    }
+
+    #[tokio::test]
     async fn other_requests_pass_unchanged() {
         let spdy = "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n";
         let long = format!("GET / HTTP/1.1\r\nX: {}\r\n{spdy}", "x".repeat(512 << 10));

@@ -46,7 +46,8 @@ pub struct Settings {
     pub workers: usize,
     /// How long an idle connection stays open.
     pub keep_alive: Duration,
-    /// The timeout for the TLS handshake, and for reading the head of an HTTP/1.1 request. Zero disables it.
+    /// The timeout for the TLS handshake, for reading the head of an HTTP/1.1 request, and for the first HTTP/2 request.
+    /// Zero disables it.
     pub head: Duration,
     /// The graceful shutdown timeout, in seconds.
     pub shutdown: u64,
@@ -123,7 +124,7 @@ fn serve_boxed(
     let shutdown_signal = builder.graceful_shutdown_signal();
     let tls = (**tls).clone();
     let builder = builder.listen("https", listener, move || {
-        // Actix applies its signal only to HTTP/1.1.
+        // Actix waits for an idle HTTP/2 client to answer a ping, so those connections get the signal too.
         let (shutdown_signal, http2_shutdown_signal) = (shutdown_signal.clone(), shutdown_signal.clone());
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {

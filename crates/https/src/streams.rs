@@ -1,4 +1,4 @@
-//! Tracks the open streams of an HTTP/2 connection, which actix neither limits nor checks at shutdown.
+//! Tracks the open streams of an HTTP/2 connection.
 //!
 //! The limit is added to the server's first SETTINGS frame, so that clients wait or open another connection. A client
 //! that exceeds it anyway is disconnected. At shutdown, the connection is closed as soon as it has no open stream.
