@@ -3,14 +3,24 @@
 use std::time::SystemTime;
 
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::metrics::RaftServerMetrics;
 
 use super::Node;
+use super::types::TypeConfig;
 
 /// What a member knows of the leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Leadership {
     term: u64,
     leader: Option<u64>,
+}
+
+impl Leadership {
+    /// A new member hears from the leader before it has the membership, and only that gives the leader's name.
+    fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
+        let leader = metrics.current_leader.filter(|id| metrics.membership_config.get_node(id).is_some());
+        Self { term: metrics.vote.leader_id.term, leader }
+    }
 }
 
 impl Node {
@@ -22,13 +32,10 @@ impl Node {
         let mut leaderless_since = None;
 
         loop {
-            let changed = metrics.wait_until(|m| (m.current_leader, m.vote.leader_id.term) != (last.leader, last.term));
-            let Ok((current, leader_name)) = changed.await.map(|m| {
-                let node = m.current_leader.and_then(|id| m.membership_config.membership().get_node(&id));
-                (Leadership { term: m.vote.leader_id.term, leader: m.current_leader }, node.map(|n| n.name.clone()))
-            }) else {
-                return;
-            };
+            let Ok(changed) = metrics.wait_until(|m| Leadership::of(m) != last).await else { return };
+            let current = Leadership::of(&changed);
+            let leader_name =
+                current.leader.and_then(|id| changed.membership_config.get_node(&id)).map(|member| member.name.clone());
 
             let now = SystemTime::now();
             if let Some(leader) = leader_name {
@@ -49,5 +56,24 @@ impl Node {
             }
             last = current;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::raft::single_member;
+
+    #[tokio::test]
+    async fn a_leader_is_unknown_until_the_membership_lists_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = single_member(dir.path()).await;
+        let mut metrics = node.raft().server_metrics().borrow_watched().clone();
+        assert_eq!(Leadership::of(&metrics).leader, Some(node.id()));
+
+        metrics.membership_config = Arc::default();
+        assert_eq!(Leadership::of(&metrics).leader, None);
     }
 }
