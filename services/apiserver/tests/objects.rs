@@ -68,6 +68,39 @@ async fn a_health_check_port_cannot_be_a_node_port_of_the_same_service() {
     assert!(rejected.message().contains(expected), "{}", rejected.text);
 }
 
+// Expected: the responses of kube-apiserver 1.37.2.
+#[tokio::test]
+async fn a_node_port_beyond_16_bits_is_rejected() {
+    const OUT_OF_RANGE: &str = "provided port is not in the valid range. The range of valid ports is 30000-32767";
+    let cluster = Cluster::shared().await;
+    cluster.namespace("wide-ports").await;
+    let services = "/api/v1/namespaces/wide-ports/services";
+    let service = |name: &str, spec| json!({"metadata": {"name": name}, "spec": spec});
+    let live = cluster.post(services, &service("live", json!({"type": "NodePort", "ports": [{"port": 80}]}))).await;
+    assert_eq!(live.status, 201, "{}", live.text);
+
+    for port in [-1, 70_000] {
+        let ports = json!([{"port": 80, "nodePort": port}]);
+        let node_port = json!({"type": "NodePort", "ports": ports});
+        let balancer = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": ports});
+        for response in [
+            cluster.post(services, &service("new", node_port)).await,
+            cluster.post(services, &service("new", balancer)).await,
+            cluster.merge_patch(&format!("{services}/live"), &json!({"spec": {"ports": ports}})).await,
+        ] {
+            let expected = format!("spec.ports[0].nodePort: Invalid value: {port}: {OUT_OF_RANGE}");
+            assert!(response.status == 422 && response.message().ends_with(&expected), "{}", response.text);
+        }
+
+        let health_check = json!({
+            "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": port, "ports": [{"port": 80}],
+        });
+        let response = cluster.post(services, &service("new", health_check)).await;
+        let expected = format!("failed to allocate requested HealthCheck NodePort {port}: {OUT_OF_RANGE}");
+        assert!(response.message().ends_with(&expected), "{}", response.text);
+    }
+}
+
 #[tokio::test]
 async fn supports_all_three_patch_types() {
     let cluster = Cluster::shared().await;

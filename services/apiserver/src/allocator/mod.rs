@@ -30,9 +30,7 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::required_kinds;
 use crate::types::{Context, LinkedWrite, LinkedWrites, Objects};
-use spec::{
-    cluster_ips, has_cluster_ip, is_headless, needs_health_check_port, needs_node_ports, node_ports, set_cluster_ips,
-};
+use spec::{cluster_ips, has_cluster_ip, is_headless, may_have_node_ports, needs_health_check_port, set_cluster_ips};
 
 /// The label that marks an IPAddress as managed by this allocator.
 pub(crate) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
@@ -202,7 +200,7 @@ impl Allocator {
         services.iter().any(|service| ports::allocated_ports(&service.value()).contains(&port))
     }
 
-    fn invalid_port(service: &Value, index: usize, port: u16, reason: &str) -> Status {
+    fn invalid_port(service: &Value, index: usize, port: i64, reason: &str) -> Status {
         let path = Path::new("spec").child("ports").index(index).child("nodePort");
         invalid(service, field::invalid(&path, &port, reason))
     }
@@ -231,7 +229,7 @@ impl LinkedWrites for Allocator {
             addresses = self.allocate_addresses(object, 0)?;
         }
         let mut ports = Vec::new();
-        if needs_node_ports(object) || !node_ports(object).is_empty() {
+        if may_have_node_ports(object) {
             ports = self.allocate_ports(object, &[])?;
         }
         if needs_health_check_port(object) {
@@ -267,8 +265,8 @@ impl LinkedWrites for Allocator {
 
         let old_ports = ports::allocated_ports(old);
         let mut ports = Vec::new();
-        if needs_node_ports(new) || !node_ports(new).is_empty() {
-            ports = self.allocate_ports(new, &old_ports)?;
+        if may_have_node_ports(new) {
+            ports = self.allocate_ports(new, &ports::specified_ports(old))?;
         }
         if needs_health_check_port(new) && !needs_health_check_port(old) {
             ports.extend(self.allocate_health_check_port(new, &ports)?);

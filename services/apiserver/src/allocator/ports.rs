@@ -10,7 +10,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::Allocator;
-use super::spec::{needs_node_ports, node_ports};
+use super::spec::{needs_node_ports, node_ports, specified_port};
 
 const MAX_ATTEMPTS: usize = 64;
 
@@ -81,12 +81,18 @@ pub(crate) fn reservation(port: u16, service: &Value) -> Value {
     })
 }
 
-/// Every node port that a Service holds, including the health check port.
+/// Every node port that a Service specifies, including the health check port.
+pub(super) fn specified_ports(service: &Value) -> Vec<i64> {
+    let mut ports = node_ports(service);
+    ports.extend(specified_port(&service["spec"]["healthCheckNodePort"]));
+    ports
+}
+
+/// Every node port that a Service holds. Releases up to 0.1.4 could store a number that is not a port, and reserved nothing
+/// for it.
 #[must_use]
 pub(crate) fn allocated_ports(service: &Value) -> Vec<u16> {
-    let health = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
-    let mut ports = node_ports(service);
-    ports.extend(health.filter(|port| *port != 0));
+    let mut ports = Vec::from_iter(specified_ports(service).into_iter().filter_map(|port| u16::try_from(port).ok()));
     ports.sort_unstable();
     ports.dedup();
     ports
@@ -95,17 +101,18 @@ pub(crate) fn allocated_ports(service: &Value) -> Vec<u16> {
 const ALREADY_ALLOCATED: &str = "provided port is already allocated";
 
 impl Allocator {
-    fn check_port(&self, port: u16) -> Result<(), String> {
-        if !self.ports.contains(port) {
-            let range = self.ports;
+    /// Returns the requested port, if it is in the range and free.
+    fn check_port(&self, requested: i64) -> Result<u16, String> {
+        let range = self.ports;
+        let Some(port) = u16::try_from(requested).ok().filter(|port| range.contains(*port)) else {
             return Err(format!("provided port is not in the valid range. The range of valid ports is {range}"));
-        }
-        if self.port_in_use(port) { Err(ALREADY_ALLOCATED.to_owned()) } else { Ok(()) }
+        };
+        if self.port_in_use(port) { Err(ALREADY_ALLOCATED.to_owned()) } else { Ok(port) }
     }
 
     /// Fills in the node ports that `service` lacks, and returns the new ones. `existing` are those it already had.
     /// Ports with the same number (UDP and TCP 53) share a node port.
-    pub(super) fn allocate_ports(&self, service: &mut Value, existing: &[u16]) -> Result<Vec<u16>, Status> {
+    pub(super) fn allocate_ports(&self, service: &mut Value, existing: &[i64]) -> Result<Vec<u16>, Status> {
         let needs_node_ports = needs_node_ports(service);
         let updating = !existing.is_empty() || service["metadata"]["resourceVersion"].is_string();
         let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);
@@ -113,8 +120,7 @@ impl Allocator {
         for index in 0..count {
             let entry = &service["spec"]["ports"][index];
             let number = entry["port"].as_i64();
-            let requested =
-                entry["nodePort"].as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0);
+            let requested = specified_port(&entry["nodePort"]);
             if requested.is_none() && !needs_node_ports {
                 continue;
             }
@@ -122,19 +128,20 @@ impl Allocator {
             let shared = (requested.is_none() && !updating).then(|| shared_port(service, number)).flatten();
             let port = match requested.or(shared) {
                 Some(port) => {
-                    if !existing.contains(&port) && !allocated.contains(&port) {
-                        self.check_port(port).map_err(|reason| Self::invalid_port(service, index, port, &reason))?;
-                        allocated.push(port);
+                    if !existing.contains(&port) && !contains(&allocated, port) {
+                        let checked = self.check_port(port);
+                        allocated.push(checked.map_err(|reason| Self::invalid_port(service, index, port, &reason))?);
                     }
                     port
                 }
                 None => {
-                    let is_allocated =
-                        |port| existing.contains(&port) || allocated.contains(&port) || self.port_in_use(port);
+                    let is_allocated = |port: u16| {
+                        existing.contains(&port.into()) || allocated.contains(&port) || self.port_in_use(port)
+                    };
                     let port = self.ports.pick(is_allocated);
                     let port = port.ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"))?;
                     allocated.push(port);
-                    port
+                    port.into()
                 }
             };
             service["spec"]["ports"][index]["nodePort"] = json!(port);
@@ -148,16 +155,14 @@ impl Allocator {
         service: &mut Value,
         allocated: &[u16],
     ) -> Result<Option<u16>, Status> {
-        let requested = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
-        if let Some(port) = requested.filter(|port| *port != 0) {
+        if let Some(port) = specified_port(&service["spec"]["healthCheckNodePort"]) {
             let failed = |reason| {
                 Status::internal(format!("failed to allocate requested HealthCheck NodePort {port}: {reason}"))
             };
-            if allocated.contains(&port) {
+            if contains(allocated, port) {
                 return Err(failed(ALREADY_ALLOCATED.to_owned()));
             }
-            self.check_port(port).map_err(failed)?;
-            return Ok(Some(port));
+            return self.check_port(port).map(Some).map_err(failed);
         }
         let port = self.ports.pick(|port| allocated.contains(&port) || self.port_in_use(port));
         let port =
@@ -167,10 +172,13 @@ impl Allocator {
     }
 }
 
-fn shared_port(service: &Value, number: Option<i64>) -> Option<u16> {
+fn contains(ports: &[u16], requested: i64) -> bool {
+    ports.iter().any(|port| i64::from(*port) == requested)
+}
+
+fn shared_port(service: &Value, number: Option<i64>) -> Option<i64> {
     let ports = service["spec"]["ports"].as_array().into_iter().flatten();
-    let same = ports.filter(|port| port["port"].as_i64() == number).filter_map(|port| port["nodePort"].as_u64());
-    same.filter_map(|port| u16::try_from(port).ok()).find(|port| *port != 0)
+    ports.filter(|port| port["port"].as_i64() == number).find_map(|port| specified_port(&port["nodePort"]))
 }
 
 #[cfg(test)]

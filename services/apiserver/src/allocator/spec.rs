@@ -26,7 +26,8 @@ pub(super) fn needs_node_ports(service: &Value) -> bool {
     }
 }
 
-fn may_have_node_ports(service: &Value) -> bool {
+/// Whether the Service's type allows node ports.
+pub(super) fn may_have_node_ports(service: &Value) -> bool {
     matches!(text(service, "type"), "NodePort" | "LoadBalancer")
 }
 
@@ -52,14 +53,18 @@ pub(super) fn set_cluster_ips(service: &mut Value, ips: &[String]) {
     }
 }
 
+/// The port in a field, unless that is absent or 0. The field has 32 bits, so it may not be a valid port.
+pub(super) fn specified_port(field: &Value) -> Option<i64> {
+    field.as_i64().filter(|port| *port != 0)
+}
+
 /// The Service's node ports, if its type allows any.
-pub(super) fn node_ports(service: &Value) -> Vec<u16> {
+pub(super) fn node_ports(service: &Value) -> Vec<i64> {
     if !may_have_node_ports(service) {
         return Vec::new();
     }
     let ports = service["spec"]["ports"].as_array().into_iter().flatten();
-    let ports = ports.filter_map(|port| port["nodePort"].as_u64()).filter_map(|port| u16::try_from(port).ok());
-    ports.filter(|port| *port != 0).collect()
+    ports.filter_map(|port| specified_port(&port["nodePort"])).collect()
 }
 
 /// Reconciles `clusterIP` and `clusterIPs` for clients that know only one of them.
@@ -102,7 +107,7 @@ pub(super) fn preserve_allocated(new: &mut Value, old: &Value) {
     }
     if needs_health_check_port(new)
         && needs_health_check_port(old)
-        && new["spec"]["healthCheckNodePort"].as_u64().unwrap_or(0) == 0
+        && specified_port(&new["spec"]["healthCheckNodePort"]).is_none()
     {
         new["spec"]["healthCheckNodePort"] = old["spec"]["healthCheckNodePort"].clone();
     }
@@ -110,18 +115,18 @@ pub(super) fn preserve_allocated(new: &mut Value, old: &Value) {
 
 fn preserve_node_ports(new: &mut Value, old: &Value) {
     let new_ports = node_ports(new);
-    let used: Vec<u16> = node_ports(old).into_iter().filter(|port| new_ports.contains(port)).collect();
+    let used: Vec<i64> = node_ports(old).into_iter().filter(|port| new_ports.contains(port)).collect();
     let old_ports: Vec<Value> = old["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let ports = new.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
-        if port["nodePort"].as_u64().unwrap_or(0) != 0 {
+        if specified_port(&port["nodePort"]).is_some() {
             continue;
         }
         let name = port["name"].as_str().unwrap_or_default();
         let old_port = old_ports.iter().rfind(|old| old["name"].as_str().unwrap_or_default() == name);
-        let old_node_port = old_port.and_then(|old| old["nodePort"].as_u64()).filter(|port| *port != 0);
+        let old_node_port = old_port.and_then(|old| specified_port(&old["nodePort"]));
         if let Some(old_node_port) = old_node_port
-            && !used.iter().any(|port| u64::from(*port) == old_node_port)
+            && !used.contains(&old_node_port)
         {
             port["nodePort"] = json!(old_node_port);
         }
