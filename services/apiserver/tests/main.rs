@@ -27,6 +27,7 @@ mod lists;
 mod memory;
 mod migration;
 mod nesting;
+mod notation;
 mod objects;
 mod openapi;
 mod ownership;

@@ -18,7 +18,7 @@ pub(super) struct Group {
 
 pub(super) const API_SERVER: Group = Group {
     binary: "trireme-apiserver::main",
-    modules: &["deletion", "lists", "objects", "ownership", "rejections", "watches"],
+    modules: &["deletion", "lists", "notation", "objects", "ownership", "rejections", "watches"],
 };
 pub(super) const E2E: Group = Group { binary: "trireme-tests::e2e", modules: &["pod_lifecycle", "volumes"] };
 

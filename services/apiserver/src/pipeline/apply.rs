@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use serde_json::Value;
+use trireme_kinds::custom::canonicalize_numbers;
 use trireme_kinds::{Empties, Kind};
 use trireme_machinery::codec::{self, Format};
 use trireme_machinery::gvk::GroupVersionKind;
@@ -43,12 +44,16 @@ impl<'a> ApplyConfiguration<'a> {
         request: &'a Request,
     ) -> Result<Self, Status> {
         let options = WriteOptions { is_apply: true, ..WriteOptions::read(request, "PatchOptions")? };
-        let parsed = codec::parse(Format::Yaml, &request.body)
+        let mut parsed = codec::parse(Format::Yaml, &request.body)
             .map_err(|error| Status::bad_request(format!("error encoding patch: {error}")))?;
         if parsed.too_deep {
             return Err(decode::too_deep_error());
         }
         limits::validate_size(&parsed.value, None)?;
+
+        // `1.0` is stored as `1`. The merge would take the difference for a change, and report a conflict.
+        canonicalize_numbers(&mut parsed.value);
+
         let subresource = &request.info.subresource;
         Ok(Self { engine, context, target, subresource, desired: parsed.value, duplicates: parsed.duplicates, options })
     }

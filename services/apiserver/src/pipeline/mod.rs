@@ -31,6 +31,7 @@ mod memory;
 mod metrics_protobuf;
 mod mutation;
 mod native_histogram;
+mod notation;
 mod object_counts;
 mod objects;
 mod offload;

@@ -25,7 +25,7 @@ use super::mutation::{self, RunAdmission};
 use super::ownership::FieldManager;
 use super::persist::{CommitOutcome, Write};
 use super::templates::Template;
-use super::update;
+use super::{notation, update};
 use crate::admission::{Attributes, Operation, Reinvocation, Versions};
 use crate::auth::{devices, escalation};
 use crate::error::Error;
@@ -176,7 +176,10 @@ impl WriteOp<'_> {
 
         // Allocations, such as a Service's cluster IP, are written into the object, so they precede its validation.
         let linked_writes = self.linked_writes(object, old_value).await?;
-        self.prepare_for_kind(object, old_value);
+
+        let aligned = old.map(|(stored, old)| (stored, notation::aligned(kind, self.subresource, old, object)));
+        let old_for_rules = aligned.as_ref().map(|(stored, old)| (*stored, old.as_ref()));
+        self.prepare_for_kind(object, old_for_rules.map(|(_, old)| old));
 
         // Some content needs permissions beyond the verb: the rules of a role, and parts of a ResourceClaim.
         self.forbid_escalation(object, old_value).await?;
@@ -187,7 +190,7 @@ impl WriteOp<'_> {
         };
         let claim_errors = claim_authorizer.authorization_errors(kind, self.subresource, object, old_value).await;
 
-        let validity = self.check_rules(object, old, template, claim_errors)?;
+        let validity = self.check_rules(object, old_for_rules, template, claim_errors)?;
 
         // An update or a patch that creates its object has been authorized only for its own verb so far.
         if old_value.is_none() && self.admit == RunAdmission::Yes {

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod plan;
+mod quantities;
 #[cfg(test)]
 mod random_walk;
 mod rollout;

@@ -119,7 +119,11 @@ impl<'a> Planner<'a> {
 
     /// Looks for the set with the Deployment's current template, and brings the two in line with each other.
     fn find_new_set(&mut self) {
+        // Releases up to 0.1.4 made a set for each notation of a quantity. The one that is in use has the exact template.
         self.new = self.sets.iter().position(|set| sets::has_same_template(&set.desired, &self.deployment));
+        if self.new.is_none() {
+            self.new = self.sets.iter().position(|set| sets::has_equivalent_template(&set.desired, &self.deployment));
+        }
         let Some(at) = self.new else { return };
 
         // The new set must have the highest revision. After a rollback it is a former old set, which gets a new number.

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 use trireme_machinery::infallible;
 
+use super::quantities;
 use crate::common::{hash, owner};
 
 pub(super) const HASH_LABEL: &str = "pod-template-hash";
@@ -61,6 +62,14 @@ pub(super) fn has_same_template(set: &ReplicaSet, deployment: &Deployment) -> bo
     remove_hash(&mut template);
     // Most are identical, which is much quicker to check.
     template == deployment.spec.template || comparable(&template) == comparable(&deployment.spec.template)
+}
+
+/// Like [`has_same_template`], but equal amounts may have different notations, as in upstream's `EqualIgnoreHash`.
+pub(super) fn has_equivalent_template(set: &ReplicaSet, deployment: &Deployment) -> bool {
+    let mut template = set.spec.template.clone().unwrap_or_default();
+    let mut current = deployment.spec.template.clone();
+    quantities::align(&mut template, &mut current);
+    comparable(&template) == comparable(&current)
 }
 
 fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {

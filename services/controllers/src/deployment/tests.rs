@@ -67,6 +67,11 @@ impl World {
         self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned()));
     }
 
+    fn set_memory(&mut self, limit: &str) {
+        let resources = serde_json::from_value(json!({"limits": {"memory": limit}})).unwrap();
+        self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].resources = Some(resources));
+    }
+
     fn advance(&mut self, seconds: i64) {
         self.now = self.now.checked_add(SignedDuration::from_secs(seconds)).unwrap();
     }
@@ -203,6 +208,34 @@ fn a_new_deployment_creates_one_set() {
     assert_eq!(world.condition("Progressing"), cond("True", "NewReplicaSetAvailable"));
     let status = world.deployment.status.as_ref().unwrap();
     assert_eq!((status.replicas, status.available_replicas, status.terminating_replicas), (Some(3), Some(3), Some(0)));
+}
+
+// Expected: upstream's `EqualIgnoreHash`, which compares quantities by their amounts.
+#[test]
+fn another_notation_of_a_quantity_starts_no_rollout() {
+    let mut world = World::new(json!({}));
+    for (limit, sizes) in [("1Gi", &[3][..]), ("1073741824", &[3]), ("1G", &[0, 3])] {
+        world.set_memory(limit);
+        world.settle();
+        assert_eq!(world.sizes(), sizes, "{limit}");
+    }
+}
+
+#[test]
+fn an_upgrade_keeps_the_set_whose_notation_is_in_use() {
+    let mut world = World::new(json!({}));
+    for limit in ["1G", "1073741824"] {
+        world.set_memory(limit);
+        world.settle();
+    }
+
+    // An earlier release made a set for each notation.
+    let template = Arc::make_mut(&mut world.sets[0]).spec.template.as_mut().unwrap();
+    let resources = serde_json::from_value(json!({"limits": {"memory": "1Gi"}})).unwrap();
+    template.spec.as_mut().unwrap().containers[0].resources = Some(resources);
+
+    world.settle();
+    assert_eq!(world.sizes(), [0, 3]);
 }
 
 #[test]
