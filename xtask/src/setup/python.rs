@@ -10,11 +10,14 @@ use crate::{
     run::{command, python, run},
 };
 
+/// The file in the environment that has the installed requirements. It also records that xtask created the directory.
+const STAMP: &str = "requirements.txt";
+
 /// Installs `tests/requirements.txt` into the cache, unless it is unchanged since the last installation.
 pub(crate) fn ensure() -> anyhow::Result<()> {
     let file = paths::root().join("tests/requirements.txt");
     let required = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let stamp = paths::venv().join("requirements.txt");
+    let stamp = paths::venv().join(STAMP);
     let is_usable = paths::venv().join("bin/pip").exists() && is_supported(&paths::venv().join("bin/python"));
     if is_usable && fs::read_to_string(&stamp).is_ok_and(|installed| installed == required) {
         return Ok(());
@@ -22,7 +25,8 @@ pub(crate) fn ensure() -> anyhow::Result<()> {
     if !is_usable {
         super::install(&[requirements::PYTHON])?;
         super::require(is_supported(Path::new("python3")), "needs Python 3.15 or newer as `python3`")?;
-        run(command("python3").args(["-m", "venv", "--clear"]).arg(paths::venv()))?;
+        start_over(&paths::venv())?;
+        run(command("python3").args(["-m", "venv"]).arg(paths::venv()))?;
     }
     println!("setup: installing tests/requirements.txt into {}", paths::venv().display());
     run(python("pip").args(["install", "--quiet", "--disable-pip-version-check", "--requirement"]).arg(file))?;
@@ -33,4 +37,50 @@ pub(crate) fn ensure() -> anyhow::Result<()> {
 fn is_supported(interpreter: &Path) -> bool {
     let check = command(interpreter).args(["-c", "import sys; sys.exit(sys.version_info < (3, 15))"]).status();
     check.is_ok_and(|status| status.success())
+}
+
+/// Leaves the directory with only an empty [`STAMP`], so that an interrupted installation can be replaced too.
+///
+/// `$TRIREME_CACHE` can be a directory that has the user's own `venv`, so one without the stamp is not deleted.
+fn start_over(directory: &Path) -> anyhow::Result<()> {
+    let stamp = directory.join(STAMP);
+    let name = directory.display();
+
+    if directory.exists() {
+        anyhow::ensure!(
+            stamp.exists(),
+            "{name} has no usable Python 3.15, and xtask has no record of creating it; move it, or set TRIREME_CACHE"
+        );
+        fs::remove_dir_all(directory).with_context(|| format!("failed to remove {name}"))?;
+    }
+
+    fs::create_dir_all(directory).with_context(|| format!("failed to create {name}"))?;
+    fs::write(&stamp, "").with_context(|| stamp.display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_environment_that_xtask_began_is_replaced() {
+        let cache = tempfile::tempdir().unwrap();
+        let directory = cache.path().join("venv");
+        start_over(&directory).unwrap();
+        fs::write(directory.join("pyvenv.cfg"), "version = 3.11.2").unwrap();
+
+        start_over(&directory).unwrap();
+        assert!(!directory.join("pyvenv.cfg").exists());
+    }
+
+    #[test]
+    fn another_environment_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let configuration = directory.path().join("pyvenv.cfg");
+        fs::write(&configuration, "version = 3.11.2").unwrap();
+
+        let error = start_over(directory.path()).unwrap_err().to_string();
+        assert!(error.contains("xtask has no record of creating it"), "{error}");
+        assert!(configuration.exists());
+    }
 }
