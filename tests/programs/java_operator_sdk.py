@@ -24,7 +24,8 @@ def install_runtime() -> None:
         modules = "--add-modules=java.se,jdk.unsupported"
         subprocess.run([tool("jlink"), modules, f"--output={runtime}"], check=True)
         maven = [tool("mvn"), "--batch-mode", "--quiet", f"--file={SOURCES / 'pom.xml'}", f"-Dsdk.version={VERSION}"]
-        subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={runtime / 'jars'}"], check=True)
+        goals = ["enforcer:enforce", "dependency:copy-dependencies"]
+        subprocess.run([*maven, *goals, f"-DoutputDirectory={runtime / 'jars'}"], check=True)
         runtime.rename(RUNTIME)
 
 

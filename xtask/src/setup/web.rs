@@ -26,7 +26,7 @@ pub(crate) fn packages() -> anyhow::Result<()> {
     if fs::read(&stamp).is_ok_and(|installed| installed == locked) {
         return Ok(());
     }
-    run(npm().args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+    run(npm().args(["ci", "--engine-strict", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
     Ok(fs::write(stamp, locked)?)
 }
 
