@@ -110,8 +110,14 @@ impl Server {
         Ok(Self { connector, api, store, api_port: port, store_port, startup_time, _dir: dir })
     }
 
+    /// Opens connections that can stay idle. Trireme closes one that sends no first request within 32 s.
     pub(crate) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
-        futures::future::try_join_all((0..count).map(|_| self.connector.connect())).await
+        let open = async || {
+            let client = self.connector.connect().await?;
+            client.get("/version").await?;
+            anyhow::Ok(client)
+        };
+        futures::future::try_join_all((0..count).map(|_| open())).await
     }
 
     /// Writes a kubeconfig with which a component connects as `identity`.
