@@ -10,8 +10,6 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-/// mimalloc's entry points.
-const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 const KERNEL_EVENTS: [&str; 2] = ["raw_syscalls:sys_enter", "context-switches"];
 
 /// Writes a script that runs `binary` under callgrind. The profiles are written beside the script.
@@ -37,12 +35,22 @@ pub(crate) fn control_callgrind(pid: i32, command: &str) -> anyhow::Result<()> {
 pub(crate) fn read_profile(profile: &str) -> anyhow::Result<[u64; 2]> {
     let instructions = profile.lines().find_map(|line| line.strip_prefix("totals: "));
     let mut allocations = 0;
-    for (callee, calls) in profile.lines().zip(profile.lines().skip(1)) {
-        if callee.strip_prefix("cfn=").is_some_and(|name| ALLOCATORS.contains(&name)) {
+    let mut caller = "";
+    for (line, calls) in profile.lines().zip(profile.lines().skip(1)) {
+        if let Some(function) = line.strip_prefix("fn=") {
+            caller = function;
+        }
+        if line.strip_prefix("cfn=").is_some_and(|callee| is_allocation(caller, callee)) {
             allocations += calls.split(['=', ' ']).nth(1).context("a call has no count")?.parse::<u64>()?;
         }
     }
     Ok([instructions.context("the profile has no totals")?.parse()?, allocations])
+}
+
+/// Whether a call enters mimalloc to allocate. Each of its releases has other entry points, and they call each other.
+fn is_allocation(caller: &str, callee: &str) -> bool {
+    let is_mimalloc = |function: &str| function.trim_start_matches('_').starts_with("mi_");
+    !is_mimalloc(caller) && is_mimalloc(callee) && callee.contains("alloc")
 }
 
 /// A `perf stat` that counts until its standard input is closed.
@@ -80,5 +88,12 @@ mod tests {
         let profile = "fn=main\ncfn=mi_malloc_aligned\ncalls=7 0\n0 140\ncfn=mi_free\ncalls=9 0\n0 90\n\
                        fn=mi_malloc_aligned\n0 140\nfn=grow\ncfn=mi_realloc_aligned\ncalls=2 0\n0 80\n\ntotals: 1234\n";
         assert_eq!(read_profile(profile).unwrap(), [1234, 9]);
+    }
+
+    #[test]
+    fn an_allocation_counts_once() {
+        let profile = "fn=main\ncfn=__rust_alloc\ncalls=7 0\n0 140\nfn=__rust_alloc\ncfn=mi_wmalloc_small\ncalls=7 0\n0 90\n\
+                       fn=mi_wmalloc_small\ncfn=_mi_malloc_generic\ncalls=2 0\n0 80\n\ntotals: 1234\n";
+        assert_eq!(read_profile(profile).unwrap(), [1234, 7]);
     }
 }
