@@ -17,7 +17,7 @@ HEADING = "## Throughput"
 NUMBER = r"(\d+(?:\.\d+)?)"
 ROW = re.compile(rf"\| ([^|]+) \|[^|]+\|[^|]+\| \*\*{NUMBER}\*\* \| (?:{NUMBER} to {NUMBER}|not recorded) \|")
 TITLE = "Throughput of a release build, as a multiple of Kubernetes'"
-LEGEND = "Bars show the ratio of the medians, and whiskers the range of the rounds."
+LEGEND = "Bars show the median ratio of the rounds, and whiskers their range."
 
 WIDTH = 740
 PLOT_LEFT = 250
