@@ -10,13 +10,17 @@ use crate::{
     run::{command, python, run},
 };
 
-/// The file in the environment that has the installed requirements. It also records that xtask created the directory.
+/// The file in the environment that has the installed requirements.
 const STAMP: &str = "requirements.txt";
+/// The sentence in the [`STAMP`] that tells xtask's environment from a user's, which may have a file of that name too.
+const OWNER_MARK: &str = "xtask installs these into its cache.";
 
 /// Installs `tests/requirements.txt` into the cache, unless it is unchanged since the last installation.
 pub(crate) fn ensure() -> anyhow::Result<()> {
     let file = paths::root().join("tests/requirements.txt");
     let required = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    check_owner(&paths::venv())?;
+
     let stamp = paths::venv().join(STAMP);
     let is_usable = paths::venv().join("bin/pip").exists() && is_supported(&paths::venv().join("bin/python"));
     if is_usable && fs::read_to_string(&stamp).is_ok_and(|installed| installed == required) {
@@ -39,23 +43,29 @@ fn is_supported(interpreter: &Path) -> bool {
     check.is_ok_and(|status| status.success())
 }
 
-/// Leaves the directory with only an empty [`STAMP`], so that an interrupted installation can be replaced too.
-///
-/// `$TRIREME_CACHE` can be a directory that has the user's own `venv`, so one without the stamp is not deleted.
+/// Refuses a directory that xtask did not create, because `$TRIREME_CACHE` can have the user's own `venv`.
+fn check_owner(directory: &Path) -> anyhow::Result<()> {
+    let is_marked = fs::read_to_string(directory.join(STAMP)).is_ok_and(|stamp| stamp.contains(OWNER_MARK));
+    anyhow::ensure!(
+        is_marked || !directory.exists(),
+        "xtask has no record of creating {}, so it installs nothing there; move it, or set TRIREME_CACHE",
+        directory.display()
+    );
+    Ok(())
+}
+
+/// Leaves the directory with only a [`STAMP`] that lists nothing, so that an interrupted installation can be replaced too.
 fn start_over(directory: &Path) -> anyhow::Result<()> {
     let stamp = directory.join(STAMP);
     let name = directory.display();
 
+    check_owner(directory)?;
     if directory.exists() {
-        anyhow::ensure!(
-            stamp.exists(),
-            "{name} has no usable Python 3.15, and xtask has no record of creating it; move it, or set TRIREME_CACHE"
-        );
         fs::remove_dir_all(directory).with_context(|| format!("failed to remove {name}"))?;
     }
 
     fs::create_dir_all(directory).with_context(|| format!("failed to create {name}"))?;
-    fs::write(&stamp, "").with_context(|| stamp.display().to_string())
+    fs::write(&stamp, format!("# {OWNER_MARK}\n")).with_context(|| stamp.display().to_string())
 }
 
 #[cfg(test)]
@@ -78,9 +88,18 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let configuration = directory.path().join("pyvenv.cfg");
         fs::write(&configuration, "version = 3.11.2").unwrap();
+        assert!(check_owner(directory.path()).is_err());
 
+        fs::write(directory.path().join(STAMP), "requests==2.32.0\n").unwrap();
         let error = start_over(directory.path()).unwrap_err().to_string();
-        assert!(error.contains("xtask has no record of creating it"), "{error}");
+        assert!(error.contains("xtask has no record of creating"), "{error}");
         assert!(configuration.exists());
+    }
+
+    #[test]
+    fn a_finished_installation_is_still_recognized() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::copy(paths::root().join("tests/requirements.txt"), directory.path().join(STAMP)).unwrap();
+        check_owner(directory.path()).unwrap();
     }
 }
