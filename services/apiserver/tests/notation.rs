@@ -56,6 +56,26 @@ async fn an_immutable_quantity_can_change_its_notation() {
 }
 
 #[tokio::test]
+async fn a_resize_can_change_the_notation_of_a_resource_that_it_cannot_resize() {
+    let cluster = Cluster::shared().await;
+    cluster.namespace("equal-resize").await;
+    let pods = "/api/v1/namespaces/equal-resize/pods";
+    let pod = |storage: &str| {
+        let amounts = json!({"ephemeral-storage": storage});
+        let container = json!({"name": "c", "image": "i:1", "resources": {"limits": amounts, "requests": amounts}});
+        json!({"metadata": {"name": "a"}, "spec": {"containers": [container]}})
+    };
+    cluster.post("/api/v1/namespaces/equal-resize/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let created = cluster.post(pods, &pod("1Gi")).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+
+    let equal = cluster.merge_patch(&format!("{pods}/a/resize"), &pod(GIB_IN_BYTES)).await;
+    assert_eq!(equal.json()["metadata"]["generation"], 1, "{}", equal.text);
+    let different = cluster.merge_patch(&format!("{pods}/a/resize"), &pod("1G")).await;
+    assert_eq!(different.status, 422, "{}", different.text);
+}
+
+#[tokio::test]
 async fn two_managers_share_a_whole_number_with_a_decimal_point() {
     let cluster = Cluster::start().await;
     apply_crd(&cluster, &[crd_version("v2", &["a"])]).await;

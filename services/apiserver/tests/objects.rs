@@ -1,6 +1,7 @@
 //! The lifecycle of one object.
 
 use serde_json::json;
+use trireme_proto::etcdserverpb::PutRequest;
 
 use crate::harness::Cluster;
 
@@ -99,6 +100,32 @@ async fn a_node_port_beyond_16_bits_is_rejected() {
         let expected = format!("failed to allocate requested HealthCheck NodePort {port}: {OUT_OF_RANGE}");
         assert!(response.message().ends_with(&expected), "{}", response.text);
     }
+}
+
+/// Releases up to 0.1.4 stored such a number for a load balancer that allocates no ports.
+#[tokio::test]
+async fn a_service_that_was_stored_with_an_invalid_node_port_can_be_changed_and_deleted() {
+    const KEY: &str = "/registry/services/specs/default/old";
+    const PATH: &str = "/api/v1/namespaces/default/services/old";
+    let mut cluster = Cluster::start().await;
+    let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "old"}, "spec": spec});
+    let created = cluster.post("/api/v1/namespaces/default/services", &service).await;
+    assert_eq!(created.status, 201, "{}", created.text);
+
+    cluster.kill_api();
+    let mut stored: serde_json::Value = serde_json::from_slice(&cluster.stored_value(KEY).await).unwrap();
+    stored["spec"]["ports"][0]["nodePort"] = json!(70_000);
+    let request = PutRequest { key: KEY.into(), value: stored.to_string().into(), ..PutRequest::default() };
+    cluster.store_client().await.put(request).await.unwrap();
+    cluster.start_api(&[]);
+    cluster.wait_until_ready().await;
+
+    let labelled = cluster.merge_patch(PATH, &json!({"metadata": {"labels": {"a": "b"}}})).await;
+    assert_eq!(labelled.json()["spec"]["ports"][0]["nodePort"], 70_000, "{}", labelled.text);
+    let corrected = cluster.merge_patch(PATH, &json!({"spec": {"ports": [{"port": 80, "nodePort": 30_080}]}})).await;
+    assert_eq!(corrected.json()["spec"]["ports"][0]["nodePort"], 30_080, "{}", corrected.text);
+    assert_eq!(cluster.delete(PATH).await.status, 200);
 }
 
 #[tokio::test]
