@@ -94,6 +94,8 @@ def test_a_self_signed_server_and_a_client_certificate_of_version_1_are_accepted
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile="crt")
     tls.load_cert_chain("crt", "key")
     tls.verify_mode = ssl.CERT_REQUIRED
+    # Python checks strictly by default, which refuses a certificate of version 1.
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with ThreadingHTTPServer(("127.0.0.1", 0), SimpleHTTPRequestHandler) as server:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
