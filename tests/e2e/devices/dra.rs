@@ -65,6 +65,8 @@ struct Driver(Arc<Mutex<State>>);
 struct State {
     prepared: Vec<String>,
     can_unprepare: bool,
+    /// The socket of its service, if that is not the one on which it registers.
+    endpoint: String,
 }
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -73,7 +75,8 @@ type Reply<T> = Result<Response<T>, Status>;
 impl Registration for Driver {
     async fn get_info(&self, _: Request<InfoRequest>) -> Reply<PluginInfo> {
         let (name, supported_versions) = ("gpu.example.com".to_owned(), vec!["v1.DRAPlugin".to_owned()]);
-        Ok(Response::new(PluginInfo { r#type: "DRAPlugin".into(), name, supported_versions, endpoint: String::new() }))
+        let endpoint = self.0.lock().unwrap().endpoint.clone();
+        Ok(Response::new(PluginInfo { r#type: "DRAPlugin".into(), name, supported_versions, endpoint }))
     }
 
     async fn notify_registration_status(&self, _: Request<RegistrationStatus>) -> Reply<RegistrationStatusResponse> {
@@ -162,6 +165,25 @@ fn a_claim_is_prepared_for_its_pod_and_unprepared_after_a_kubelet_restart() -> a
     assert_eq!(driver.0.lock().unwrap().prepared, [""; 0]);
     poll::until("the claim is deleted", LONG_TIMEOUT, || {
         ensure!(kubectl("get resourceclaims -o name")?.is_empty());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_driver_that_registers_and_never_responds_loses_its_slices() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let cluster = Cluster::up(Options::new("--no-console"))?;
+    let root = cluster.state().join("nodes/1/kubelet");
+    cluster.apply(DEVICES)?;
+
+    let driver = Driver::default();
+    driver.0.lock().unwrap().endpoint = root.join("missing.sock").display().to_string();
+    let _context = runtime.enter();
+    let connections = UnixListenerStream::new(UnixListener::bind(root.join("plugins_registry/gpu.sock"))?);
+    runtime.spawn(Server::builder().add_service(RegistrationServer::new(driver)).serve_with_incoming(connections));
+
+    poll::until("the slice is deleted", LONG_TIMEOUT, || {
+        ensure!(cluster.kubectl("get resourceslices -o name")?.ok()?.is_empty());
         Ok(())
     })
 }
