@@ -166,24 +166,36 @@ impl Client {
 
     async fn call(&self, mut request: Request) -> Result<Response, Error> {
         request.fence = request.fence.or_else(context::current_fence);
+        let can_renew_token = self.inner.bearer.as_ref().is_some_and(|bearer| bearer.is_requested());
+
+        // A token can end early: a test advances the cluster's clock, or its account or signing key is replaced. The
+        // rejected request has had no effect, so it is sent again with a new token.
+        match self.call_once(&request).await {
+            Err(error) if can_renew_token && error.code() == Some(401) => {}
+            result => return result,
+        }
+        self.call_once(&request).await
+    }
+
+    async fn call_once(&self, request: &Request) -> Result<Response, Error> {
         let started = Instant::now();
         self.throttle().await;
         if request.is_write() {
             context::check_lease()?;
         }
-        let (span, trace) = start_span(&request);
-        let mut result = self.transport(&request.resource).call(&request, trace).instrument(span.clone()).await;
+        let (span, trace) = start_span(request);
+        let mut result = self.transport(&request.resource).call(request, trace).instrument(span.clone()).await;
         if self.detect_aggregated(&request.resource, &result) {
-            result = self.inner.rest.call(&request, trace).instrument(span.clone()).await;
+            result = self.inner.rest.call(request, trace).instrument(span.clone()).await;
         }
-        self.inner.metrics.record(&request, &result, started);
+        self.inner.metrics.record(request, &result, started);
         match &result {
             Ok(response) => {
                 for warning in self.warnings_to_log(response) {
                     tracing::warn!(verb = request.verb, resource = request.resource.plural, "{warning}");
                 }
                 if request.is_write() {
-                    record_write(&request, response);
+                    record_write(request, response);
                 }
             }
             Err(error) => record_error(&span, error),

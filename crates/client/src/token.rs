@@ -56,6 +56,11 @@ impl Bearer {
         Self { source: Source::Requested(Box::new(issuer)), cached: Mutex::new(None) }
     }
 
+    /// Whether a new token can be requested at any time.
+    pub(crate) fn is_requested(&self) -> bool {
+        matches!(self.source, Source::Requested(_))
+    }
+
     /// `Bearer …`, the value of the authorization header.
     pub(crate) async fn header(&self) -> Result<String, Error> {
         if let Source::Fixed(header) = &self.source {

@@ -42,6 +42,7 @@ struct State {
     history: Vec<HistoryEvent>,
     writes: usize,
     lost_responses: usize,
+    rejected_tokens: usize,
     failing_prefix: Option<&'static str>,
     authorization: String,
     progress_requests: usize,
@@ -188,6 +189,11 @@ impl FakeServer {
         self.state.lock().unwrap().lost_responses = count;
     }
 
+    /// The next requests that have a token get 401.
+    pub(crate) fn reject_tokens(&self, count: usize) {
+        self.state.lock().unwrap().rejected_tokens = count;
+    }
+
     /// Fails all writes of objects whose name has this prefix.
     pub(crate) fn fail_writes(&self, prefix: &'static str) {
         self.state.lock().unwrap().failing_prefix = Some(prefix);
@@ -245,6 +251,10 @@ impl FakeServer {
     /// Handles a request, and returns the response with its revision.
     pub(crate) fn handle(&self, request: ApiRequest) -> Result<(Value, i64), Status> {
         let mut state = self.state.lock().unwrap();
+        if state.rejected_tokens > 0 && !request.authorization.is_empty() {
+            state.rejected_tokens -= 1;
+            return Err(Status::unauthorized("Unauthorized"));
+        }
         let result = state.handle(request);
         let _ = self.changed.send_replace(state.revision);
         if state.lost_responses > 0 && result.is_ok() {

@@ -13,6 +13,7 @@ over_both_transports!(
     errors_are_statuses,
     dynamic_objects_keep_unknown_fields,
     service_accounts_use_requested_tokens,
+    a_service_account_repeats_a_request_once_if_its_token_is_rejected,
     a_lost_response_creates_no_duplicate,
     a_persistently_failing_create_returns_its_error,
 );
@@ -74,6 +75,19 @@ async fn service_accounts_use_requested_tokens(fixture: Fixture) {
     assert_eq!(fixture.fake.list("serviceaccounts", "kube-system").0.len(), 1);
     fixture.client.namespaced::<ConfigMap>("default").get("one").await.unwrap();
     assert_eq!(fixture.fake.authorization(), "");
+}
+
+async fn a_service_account_repeats_a_request_once_if_its_token_is_rejected(fixture: Fixture) {
+    let accounts = fixture.client.service_accounts().unwrap();
+    let maps = accounts.client("kube-system", "web-controller").namespaced::<ConfigMap>("default");
+
+    fixture.fake.reject_tokens(1);
+    maps.create(&PostParams::default(), &config_map("one")).await.unwrap();
+    fixture.fake.reject_tokens(1);
+    maps.get("one").await.unwrap();
+
+    fixture.fake.reject_tokens(2);
+    assert_eq!(maps.get("one").await.unwrap_err().code(), Some(401));
 }
 
 async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
