@@ -135,7 +135,7 @@ test_cargo() {
   local jobs target=$TARGET_DIR/install
   jobs=$(sh xtask/src/build-jobs.sh "$(nproc)")
   # cargo takes the sources of a git checkout for unchanged, and would link the crates of an earlier commit.
-  rm -rf "$target"/release/.fingerprint/trireme-*
+  cargo clean --quiet --release --workspace --target-dir "$target"
   cargo install --locked --git "file://$PWD" --jobs "$jobs" --root "$WORK" --target-dir "$target" trireme-cli
   "$WORK/bin/trireme" --version | grep -F "($(git rev-parse HEAD | cut -c 1-12))" || fail "--version lacks the commit"
   isolated run_binary "$WORK/bin/trireme"
