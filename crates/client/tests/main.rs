@@ -13,6 +13,7 @@ mod leases;
 mod rest_server;
 mod restarts;
 mod shards;
+mod silent_server;
 mod synced;
 mod terms;
 mod undecodable;
@@ -20,6 +21,7 @@ mod verbs;
 mod workqueue_metrics;
 mod write_stream;
 
+use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use fake::FakeServer;
@@ -51,16 +53,20 @@ impl Fixture {
 
 async fn connect(transport: Transport, fake: &FakeServer) -> Client {
     let rest = rest_server::serve(fake.clone()).await;
+    let endpoint = match transport {
+        Transport::Rest => None,
+        Transport::Grpc => Some(format!("http://{}", grpc_server::serve(fake.clone()).await)),
+    };
+    client_of(rest, endpoint)
+}
+
+fn client_of(rest: SocketAddr, resources_endpoint: Option<String>) -> Client {
     let kubeconfig = format!(
         "current-context: c\ncontexts: [{{name: c, context: {{cluster: c}}}}]\nclusters: [{{name: c, cluster: {{server: 'http://{rest}'}}}}]\n"
     );
     let file = std::env::temp_dir().join(format!("trireme-client-{}-{rest}.yaml", std::process::id()));
     std::fs::write(&file, kubeconfig).unwrap();
-    let endpoint = match transport {
-        Transport::Rest => None,
-        Transport::Grpc => Some(format!("http://{}", grpc_server::serve(fake.clone()).await)),
-    };
-    let config = Config::from_kubeconfig(&file, endpoint).unwrap();
+    let config = Config::from_kubeconfig(&file, resources_endpoint).unwrap();
     std::fs::remove_file(&file).unwrap();
     Client::new(config).unwrap()
 }

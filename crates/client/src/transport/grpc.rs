@@ -17,6 +17,10 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::token::Bearer;
 
+/// As in client-go. The connect timeout ends with the TCP connection and pings begin after the handshake, so without
+/// this a balancer whose backend is gone would hold the channel, and with it every later call.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The gRPC transport.
 pub(crate) struct Grpc {
     stub: Stub,
@@ -90,7 +94,7 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true);
     if address.starts_with("https://") {
-        let mut tls = ClientTlsConfig::new();
+        let mut tls = ClientTlsConfig::new().timeout(HANDSHAKE_TIMEOUT);
         if let Some(ca) = config.certificate_authority.as_ref().filter(|_| !config.insecure_skip_tls_verify) {
             tls = tls.ca_certificate(Certificate::from_pem(ca));
         }
