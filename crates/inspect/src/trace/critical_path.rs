@@ -23,7 +23,7 @@ pub(super) struct Link<'a> {
 
 struct Walk<'t, 'a> {
     tree: &'t Tree<'a>,
-    /// The writes that reported Pods as ready, by the Pods' owner.
+    /// The writes that reported Pods as ready, or the status of a workload, by their owner.
     ready_writes: BTreeMap<Subject<'a>, Vec<&'a Span>>,
     /// What a client may wait for: complete workloads, and Pods without a controller.
     results: Vec<&'a Span>,
@@ -43,6 +43,9 @@ pub(super) fn leading_to<'a>(tree: &Tree<'a>, end: &'a Span) -> Vec<Link<'a>> {
             Some(owner) => ready_writes.entry(owner).or_default().extend(tree.ready_write(&pod)),
             None => results.extend(tree.ready_write(&pod)),
         }
+    }
+    for (owner, report) in tree.reports_to_owners() {
+        ready_writes.entry(owner).or_default().push(report);
     }
     let mut walk = Walk { tree, ready_writes, results, links: Vec::new(), visited: HashSet::new(), cursor: end.end() };
     let mut span = end;

@@ -145,6 +145,32 @@ fn the_path_leads_through_the_slowest_pod_to_the_complete_rollout() {
 }
 
 #[test]
+fn the_path_of_a_deployment_leads_through_its_pod_whichever_write_queued_it() {
+    for is_queued_by_itself in [true, false] {
+        let mut trace = Recording::default();
+        let apply = trace.request("", "POST deployments", "web", 0);
+        let first = trace.reconcile(&apply, "deployment", 10);
+        let replica_set = trace.request(&first, "POST replicasets", "web", 10);
+        let creation = trace.create(&replica_set, "replicaset", "a", 20);
+        let counting = trace.reconcile(&creation, "replicaset", 30);
+        let counted = trace.request(&counting, "PUT replicasets/status", "web", 30);
+        let binding = trace.schedule(&creation, "a", 30);
+        let ready = trace.ready(&binding, "a", 40);
+        let progress = trace.reconcile(&counted, "deployment", 45);
+        let own_status = trace.request(&progress, "PUT deployments/status", "web", 45);
+        // The ReplicaSet of a Deployment is never marked as complete.
+        let recounting = trace.reconcile(&ready, "replicaset", 50);
+        trace.request(&recounting, "PUT replicasets/status", "web", 50);
+        trace.complete(if is_queued_by_itself { &own_status } else { &counted }, "deployment", 60);
+
+        let lines = lines(&trace.breakdown(Some(Subject::new("deployments", "ns", "web"))));
+        for expected in ["30 schedule ns/a", "40 PATCH pods/status", "50 PUT replicasets/status"] {
+            assert!(lines.contains(&expected.to_owned()), "{lines:?}");
+        }
+    }
+}
+
+#[test]
 fn the_path_leads_through_a_pod_whose_creation_lacks_its_name() {
     let mut trace = Recording::default();
     let apply = trace.request("", "POST replicasets", "web", 0);

@@ -199,6 +199,26 @@ impl<'a> Tree<'a> {
         self.tasks.iter().filter(|(subject, _)| !subject.is_pod()).filter_map(completion).collect()
     }
 
+    /// Each status write of a workload that has no error, with the object whose controller manages the workload.
+    pub(super) fn reports_to_owners(&self) -> Vec<(Subject<'a>, &'a Span)> {
+        let mut reports = Vec::new();
+        for (workload, tasks) in self.tasks.iter().filter(|(subject, _)| !subject.is_pod()) {
+            let Some(owner) = self.writer_of(*workload) else { continue };
+            let steps = tasks.iter().filter(|task| !is_wait(task)).flat_map(|task| self.steps(task));
+            let writes = steps.filter(|step| is_status_write(step) && step.error.is_none());
+            reports.extend(writes.map(|write| (owner, write)));
+        }
+        reports
+    }
+
+    /// The other object whose controller wrote a workload, such as the Deployment of a ReplicaSet.
+    fn writer_of(&self, workload: Subject<'a>) -> Option<Subject<'a>> {
+        let causes = self.tasks_of(workload).iter().filter_map(|task| self.parent(task));
+        let writes = causes.filter(|cause| Subject::of(cause) == Some(workload));
+        let writers = writes.map(|write| self.task_of(write)).filter(|task| !is_request(task));
+        writers.filter_map(Subject::of).find(|writer| *writer != workload)
+    }
+
     /// The object whose controller created a Pod.
     pub(super) fn owner(&self, pod: &Pod<'a>) -> Option<Subject<'a>> {
         Subject::of(self.task_of(pod.creation?)).filter(|owner| !owner.is_pod())
