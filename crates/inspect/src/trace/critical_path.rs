@@ -24,7 +24,7 @@ pub(super) struct Link<'a> {
 struct Walk<'t, 'a> {
     tree: &'t Tree<'a>,
     /// The writes that reported Pods as ready, or the status of a workload, by their owner.
-    ready_writes: BTreeMap<Subject<'a>, Vec<&'a Span>>,
+    reports: BTreeMap<Subject<'a>, Vec<&'a Span>>,
     /// What a client may wait for: complete workloads, and Pods without a controller.
     results: Vec<&'a Span>,
     /// The path so far, latest first.
@@ -36,18 +36,18 @@ struct Walk<'t, 'a> {
 
 /// The path that leads to `end`, in the order of time.
 pub(super) fn leading_to<'a>(tree: &Tree<'a>, end: &'a Span) -> Vec<Link<'a>> {
-    let mut ready_writes = BTreeMap::<_, Vec<_>>::new();
+    let mut reports = BTreeMap::<_, Vec<_>>::new();
     let mut results = Vec::from_iter(tree.completions().into_values());
     for (_, pod) in tree.pods() {
         match tree.owner(&pod) {
-            Some(owner) => ready_writes.entry(owner).or_default().extend(tree.ready_write(&pod)),
+            Some(owner) => reports.entry(owner).or_default().extend(tree.ready_write(&pod)),
             None => results.extend(tree.ready_write(&pod)),
         }
     }
     for (owner, report) in tree.reports_to_owners() {
-        ready_writes.entry(owner).or_default().push(report);
+        reports.entry(owner).or_default().push(report);
     }
-    let mut walk = Walk { tree, ready_writes, results, links: Vec::new(), visited: HashSet::new(), cursor: end.end() };
+    let mut walk = Walk { tree, reports, results, links: Vec::new(), visited: HashSet::new(), cursor: end.end() };
     let mut span = end;
     // Invalid spans can form a cycle.
     for _ in 0..2 * tree.span_count() {
@@ -147,7 +147,7 @@ impl<'a> Walk<'_, 'a> {
         }
         let parent = parent.or_else(|| earlier().rfind(|other| !is_wait(other)));
         let known_since = parent.map_or(0, |parent| self.tree.task_of(parent).start);
-        let writes = self.ready_writes.get(&subject).into_iter().flatten().copied();
+        let writes = self.reports.get(&subject).into_iter().flatten().copied();
         let new_writes = writes.filter(|write| write.start > known_since && write.start <= task.start);
         new_writes.max_by_key(|write| write.start).or(parent)
     }

@@ -171,6 +171,36 @@ fn the_path_of_a_deployment_leads_through_its_pod_whichever_write_queued_it() {
 }
 
 #[test]
+fn the_path_of_a_rolling_update_leads_through_the_new_pod_and_the_old_replica_set() {
+    let mut trace = Recording::default();
+    let reconcile = |trace: &mut Recording, parent: &str, name, at| {
+        trace.task([parent, "controllers", "reconcile replicaset"], name, at, &[])
+    };
+    let apply = trace.request("", "PATCH deployments", "web", 0);
+    let first = trace.reconcile(&apply, "deployment", 10);
+    let new = trace.request(&first, "POST replicasets", "new", 10);
+    let creating = reconcile(&mut trace, &new, "new", 20);
+    let creation = trace.request(&creating, "POST pods", "a", 20);
+    let counted = trace.request(&creating, "PUT replicasets/status", "new", 25);
+    let ready = trace.run(&creation, "a", 30..300);
+    let recounting = reconcile(&mut trace, &ready, "new", 310);
+    trace.request(&recounting, "PUT replicasets/status", "new", 310);
+    // Both later reconciliations of the Deployment have an earlier event as their parent.
+    let scaling = trace.reconcile(&counted, "deployment", 320);
+    let old = trace.request(&scaling, "PUT replicasets", "old", 320);
+    let deleting = reconcile(&mut trace, &old, "old", 330);
+    trace.request(&deleting, "PUT replicasets/status", "old", 330);
+    trace.complete(&old, "deployment", 340);
+
+    let breakdown = trace.breakdown(Some(Subject::new("deployments", "ns", "web")));
+    assert_eq!(waits(&breakdown), ["a readiness probe 260"]);
+    let lines = lines(&breakdown);
+    for expected in ["30 schedule ns/a", "310 reconcile replicaset ns/new", "330 reconcile replicaset ns/old"] {
+        assert!(lines.contains(&expected.to_owned()), "{lines:?}");
+    }
+}
+
+#[test]
 fn the_path_leads_through_a_pod_whose_creation_lacks_its_name() {
     let mut trace = Recording::default();
     let apply = trace.request("", "POST replicasets", "web", 0);
