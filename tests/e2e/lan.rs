@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -45,13 +46,25 @@ impl Lan {
             number,
             binary: trireme_binary()?,
             agent: None,
+            watchdog: spawn_watchdog(&namespace, directory.path())?,
             namespace,
             directory,
         })
     }
 }
 
-/// A host. Whatever runs on it is stopped on drop.
+/// Starts a shell that stops a host and removes its `directory` once its input is closed. No destructor runs in a test
+/// that is interrupted or times out, and the host's daemons would then slow down every later test.
+fn spawn_watchdog(namespace: &Namespace, directory: &Path) -> anyhow::Result<Child> {
+    let script = r#"read -r _; nsenter --net="$1" "$0" down --state-dir "$2/state" && rm -rf --one-file-system "$2""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(trireme_binary()?).arg(namespace.path()).arg(directory);
+    // In its own process group, it does not receive the test's signal.
+    shell.process_group(0);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run sh")
+}
+
+/// A host. Whatever runs on it is stopped on drop, or when the test's process ends.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) address: String,
@@ -59,6 +72,7 @@ pub(crate) struct Host {
     /// The installed `trireme`.
     pub(crate) binary: PathBuf,
     agent: Option<Child>,
+    watchdog: Child,
     pub(crate) namespace: Namespace,
     directory: TempDir,
 }
@@ -193,13 +207,7 @@ impl Host {
             let _has_exited = kill(*pid, Signal::SIGKILL);
         }
         self.agent.take().map(|mut agent| agent.wait()).transpose()?;
-        poll::until("the processes to exit", LONG_TIMEOUT, || {
-            for (name, pid) in &pids {
-                let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
-                ensure!(!stat.is_ok_and(|stat| !stat.contains(") Z ")), "{name} is running");
-            }
-            Ok(())
-        })?;
+        wait_until_exited(&pids)?;
         // Removes the containers and the kernel's state.
         self.trireme("down")?.ok().map(drop)
     }
@@ -217,6 +225,7 @@ impl Drop for Host {
             let _exited = agent.kill().and_then(|()| agent.wait());
         }
         let _cleaned = self.trireme("down");
+        let _exited = self.watchdog.kill().and_then(|()| self.watchdog.wait());
         // They are too long to print: the test's error would be lost among them.
         let test = std::thread::current().name().unwrap_or_default().replace("::", "-");
         let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("logs").join(test).join(&self.name);
@@ -228,4 +237,27 @@ impl Drop for Host {
         }
         eprintln!("the logs of {} are in {}", self.name, copy.display());
     }
+}
+
+fn wait_until_exited(pids: &BTreeMap<String, Pid>) -> anyhow::Result<()> {
+    poll::until("the processes to exit", LONG_TIMEOUT, || {
+        for (name, pid) in pids {
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat"));
+            ensure!(!stat.is_ok_and(|stat| !stat.contains(") Z ")), "{name} is running");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_host_stops_when_its_test_is_killed() -> anyhow::Result<()> {
+    let mut host = Lan::new()?.add_host("node-1", 1)?;
+    host.trireme("up --no-examples")?.ok()?;
+    let pids = host.pids()?;
+    assert!(pids.contains_key("agent"), "{pids:?}");
+
+    // `wait` closes the watchdog's input, as the end of this process would.
+    assert!(host.watchdog.wait()?.success());
+    assert!(!host.state_dir().exists());
+    wait_until_exited(&pids)
 }
