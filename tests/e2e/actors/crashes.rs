@@ -183,6 +183,17 @@ fn is_rolled_out(deployment: &Value) -> bool {
         && ["replicas", "updatedReplicas", "availableReplicas"].iter().all(|field| status[field] == REPLICAS)
 }
 
+/// Whether the Pod's container was restarted after it had run. A crash of the actor `pod` or `pods` may cancel a start.
+/// The next attempt then counts as a restart, as it does after a crash of Kubernetes' kubelet.
+fn has_run_before(pod: &Value) -> bool {
+    let status = &pod["status"]["containerStatuses"][0];
+    match status["restartCount"].as_u64() {
+        Some(0) => false,
+        Some(1 | 2) => !status["lastState"]["terminated"]["startedAt"].is_null(),
+        _ => true,
+    }
+}
+
 /// Waits until only the Pods of this rollout exist and the Service reaches them. No other Pod was ever created.
 fn wait_for_exact_pods(cluster: &Cluster, api: &Api, rollout: usize) -> anyhow::Result<()> {
     poll::until(&format!("the Pods of rollout {rollout}"), LONG_TIMEOUT, || {
@@ -191,8 +202,7 @@ fn wait_for_exact_pods(cluster: &Cluster, api: &Api, rollout: usize) -> anyhow::
         ensure!(pods.len() == REPLICAS, "there are {} Pods", pods.len());
         for pod in &pods {
             let label = pod["metadata"]["labels"]["rollout"].as_str().unwrap_or("0");
-            let restarts = &pod["status"]["containerStatuses"][0]["restartCount"];
-            ensure!(label == rollout.to_string() && is_ready(pod) && *restarts == 0, "{pod}");
+            ensure!(label == rollout.to_string() && is_ready(pod) && !has_run_before(pod), "{pod}");
         }
 
         let service = api.get(&format!("{DEFAULT}/services/web"))?;
