@@ -5,6 +5,7 @@
 //! `cargo xtask e2e --run-ignored only bare --no-capture`, which also prints the time of each command.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a test that runs for half an hour reports its progress")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -97,10 +98,20 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     machine.run(printed("trireme down")?)?;
 
     machine.run("sudo rm /usr/local/bin/kubectl /etc/sudoers.d/developer")?;
-    let output = machine.time(&test.command, "~/.cache/trireme/venv/requirements.txt")?;
-    assert!(!output.contains("Compiling tokio v"), "the tests must reuse the first build");
-    assert!(!output.contains(" skipped  "), "every suite must run");
+    let test_output = machine.time(&test.command, "~/.cache/trireme/venv/requirements.txt")?;
+    assert!(!test_output.contains(" skipped  "), "every suite must run");
+
+    let first_build = compiled_dependencies(&output);
+    assert!(!first_build.is_empty(), "the output must name the compiled packages");
+    let repeated = &first_build & &compiled_dependencies(&test_output);
+    assert!(repeated.is_empty(), "the tests must reuse the first build, but compiled {repeated:?} again");
     Ok(())
+}
+
+/// The name and version of each package that cargo compiled. It adds the path to those of the workspace, which are left out.
+fn compiled_dependencies(output: &str) -> BTreeSet<&str> {
+    let packages = output.lines().filter_map(|line| line.trim().strip_prefix("Compiling "));
+    packages.filter(|package| !package.ends_with(')')).collect()
 }
 
 fn uid(object: &Value) -> Option<&str> {

@@ -32,7 +32,10 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
-    command.envs(IS_OPTIMIZING.load(Ordering::Relaxed).then_some((OPT_LEVEL_VAR, "1")));
+    if IS_OPTIMIZING.load(Ordering::Relaxed) {
+        // Any optimization otherwise adds a ThinLTO pass for each crate, which lengthens the build.
+        command.env(OPT_LEVEL_VAR, "1").env("CARGO_PROFILE_DEV_LTO", "off");
+    }
     command.current_dir(paths::root()).envs(std::env::join_paths(search_path()).map(|path| ("PATH", path)));
     command
 }
