@@ -34,6 +34,13 @@ struct Running {
     name: String,
 }
 
+impl Running {
+    /// A crash of such an actor cancels the starts that are in progress.
+    fn starts_containers(&self) -> bool {
+        self.service == "kubelet" && ["pod", "pods"].contains(&self.name.as_str())
+    }
+}
+
 impl Kind {
     /// A last word in capitals, as in `controller NAME`, stands for any.
     fn describes(&self, actor: &Running) -> bool {
@@ -113,7 +120,7 @@ fn rollouts_finish_with_exactly_their_pods_whichever_actor_crashes() -> anyhow::
     let cluster = Cluster::up(Options::new(&format!("--config {}", specification.display())))?;
     let api = Api::new(&cluster.kubeconfig())?;
     cluster.apply(WEB)?;
-    wait_for_exact_pods(&cluster, &api, 0)?;
+    wait_for_exact_pods(&cluster, &api, 0, Restarts::None)?;
 
     let mut console = Console::sign_in(&cluster)?;
     let kinds = documented_kinds();
@@ -130,7 +137,7 @@ fn rollouts_finish_with_exactly_their_pods_whichever_actor_crashes() -> anyhow::
     let mut rollouts = 0;
     for actor in &actors {
         if is_rolled_out(&api.get(DEPLOYMENT)?) {
-            wait_for_exact_pods(&cluster, &api, rollouts)?;
+            wait_for_exact_pods(&cluster, &api, rollouts, Restarts::None)?;
             rollouts += 1;
             roll_out(&cluster, rollouts)?;
         }
@@ -149,12 +156,19 @@ fn rollouts_finish_with_exactly_their_pods_whichever_actor_crashes() -> anyhow::
             post_crash(&cluster, &query, &[])?.ok()?;
             poll::until("the restart", Duration::from_secs(20), || check_restarted(&api, actor))
         })?;
+
+        // The rollout gets no further crash, so that the exception covers only this one.
+        if actor.starts_containers() {
+            wait_for_exact_pods(&cluster, &api, rollouts, Restarts::OneCancelledStart)?;
+            rollouts += 1;
+            roll_out(&cluster, rollouts)?;
+        }
     }
-    wait_for_exact_pods(&cluster, &api, rollouts)?;
+    wait_for_exact_pods(&cluster, &api, rollouts, Restarts::None)?;
 
     // The rebuilt actors carry out a whole rollout of their own.
     roll_out(&cluster, rollouts + 1)?;
-    wait_for_exact_pods(&cluster, &api, rollouts + 1)?;
+    wait_for_exact_pods(&cluster, &api, rollouts + 1, Restarts::None)?;
     let unaffected = Vec::from_iter(console.actors()?.into_iter().filter(|it| actors.contains(&it.0) && it.1 == 0));
     ensure!(unaffected.is_empty(), "not restarted: {unaffected:?}");
     assert_eq!(pids(&cluster)?, processes, "every service has kept running");
@@ -183,26 +197,55 @@ fn is_rolled_out(deployment: &Value) -> bool {
         && ["replicas", "updatedReplicas", "availableReplicas"].iter().all(|field| status[field] == REPLICAS)
 }
 
-/// Whether the Pod's container was restarted after it had run. A crash of the actor `pod` or `pods` may cancel a start.
-/// The next attempt then counts as a restart, as it does after a crash of Kubernetes' kubelet.
-fn has_run_before(pod: &Value) -> bool {
-    let status = &pod["status"]["containerStatuses"][0];
-    match status["restartCount"].as_u64() {
-        Some(0) => false,
-        Some(1 | 2) => !status["lastState"]["terminated"]["startedAt"].is_null(),
-        _ => true,
+/// The restarts that a rollout's containers may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Restarts {
+    None,
+    /// The second attempt after a cancelled start counts as a restart, as it does after a crash of Kubernetes' kubelet.
+    OneCancelledStart,
+}
+
+impl Restarts {
+    fn allow(self, container: &Value) -> bool {
+        if container["restartCount"] == 0 {
+            return true;
+        }
+
+        // The runtime reports a cancelled start as an error, unless the request never reached it.
+        let previous = &container["lastState"];
+        let has_not_started = previous["terminated"]["reason"] == "StartError" || previous["waiting"].is_object();
+        self == Self::OneCancelledStart && container["restartCount"] == 1 && has_not_started
+    }
+}
+
+#[test]
+fn a_cancelled_start_hides_no_other_restart() {
+    let failed_start = json!({"terminated": {"reason": "StartError", "exitCode": 128}});
+    let only_created = json!({"waiting": {}});
+    let killed = json!({"terminated": {"reason": "Error", "exitCode": 137}});
+    for (count, previous, is_allowed) in [
+        (1, &failed_start, true),
+        (1, &only_created, true),
+        (2, &failed_start, false),
+        (1, &killed, false),
+        (1, &json!({}), false),
+    ] {
+        let container = json!({"restartCount": count, "lastState": previous});
+        assert_eq!(Restarts::OneCancelledStart.allow(&container), is_allowed, "{container}");
+        assert!(!Restarts::None.allow(&container), "{container}");
     }
 }
 
 /// Waits until only the Pods of this rollout exist and the Service reaches them. No other Pod was ever created.
-fn wait_for_exact_pods(cluster: &Cluster, api: &Api, rollout: usize) -> anyhow::Result<()> {
+fn wait_for_exact_pods(cluster: &Cluster, api: &Api, rollout: usize, restarts: Restarts) -> anyhow::Result<()> {
     poll::until(&format!("the Pods of rollout {rollout}"), LONG_TIMEOUT, || {
         ensure!(is_rolled_out(&api.get(DEPLOYMENT)?), "the rollout is in progress");
         let pods = api.list(&format!("{DEFAULT}/pods"))?;
         ensure!(pods.len() == REPLICAS, "there are {} Pods", pods.len());
         for pod in &pods {
             let label = pod["metadata"]["labels"]["rollout"].as_str().unwrap_or("0");
-            ensure!(label == rollout.to_string() && is_ready(pod) && !has_run_before(pod), "{pod}");
+            ensure!(label == rollout.to_string() && is_ready(pod), "{pod}");
+            ensure!(restarts.allow(&pod["status"]["containerStatuses"][0]), "a container was restarted: {pod}");
         }
 
         let service = api.get(&format!("{DEFAULT}/services/web"))?;
