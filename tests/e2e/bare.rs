@@ -46,7 +46,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     let [up_again] = start_again.into_steps()?;
     let up = &up.command;
 
-    let output = machine.time(up, "target/debug/trireme.d")?;
+    let output = machine.time(up, "test -e target/debug/trireme.d")?;
     assert_eq!(machine.run("find ~ -user root ! -path '*/.rust*'")?, "", "the build must run as the user");
     machine.run(&format!("set -e\n{}\n{}\n{}", export.command, get.command, console.command))?;
 
@@ -98,7 +98,9 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     machine.run(printed("trireme down")?)?;
 
     machine.run("sudo rm /usr/local/bin/kubectl /etc/sudoers.d/developer")?;
-    let test_output = machine.time(&test.command, "~/.cache/trireme/venv/requirements.txt")?;
+    // The environment's file exists from the start, but lists the requirements only once they are installed.
+    let has_python_packages = "cmp tests/requirements.txt ~/.cache/trireme/venv/requirements.txt";
+    let test_output = machine.time(&test.command, has_python_packages)?;
     assert!(!test_output.contains(" skipped  "), "every suite must run");
 
     let first_build = compiled_dependencies(&output);
@@ -201,14 +203,14 @@ impl Machine {
         run_on_host(&mut command)
     }
 
-    /// Like [`Self::run`], and prints the output and the time taken. The machine has a route out only until the file
-    /// `downloaded` shows that the command needs it no more, which is before any cluster starts.
-    fn time(&self, line: &str, downloaded: &str) -> anyhow::Result<String> {
+    /// Like [`Self::run`], and prints the output and the time taken. The machine has a route out only until the shell
+    /// command `has_downloaded` succeeds, which is before any cluster starts.
+    fn time(&self, line: &str, has_downloaded: &str) -> anyhow::Result<String> {
         let forwarding = format!("/proc/sys/net/ipv4/conf/{LINK}/forwarding");
         fs::write(&forwarding, "1")?;
         let output = thread::scope(|scope| {
             let command = scope.spawn(|| self.run(&format!("{{ time {line}; }} 2>&1")));
-            while !command.is_finished() && self.run(&format!("test -e {downloaded}")).is_err() {
+            while !command.is_finished() && self.run(has_downloaded).is_err() {
                 thread::sleep(Duration::from_secs(1));
             }
             fs::write(&forwarding, "0")?;
