@@ -14,6 +14,7 @@ use crate::{host, paths};
 
 /// Overrides the level of optimization of cargo's `dev` profile.
 pub(crate) const OPT_LEVEL_VAR: &str = "CARGO_PROFILE_DEV_OPT_LEVEL";
+const LTO_VAR: &str = "CARGO_PROFILE_DEV_LTO";
 
 static IS_OPTIMIZING: AtomicBool = AtomicBool::new(false);
 
@@ -32,10 +33,18 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
+
+    let mut level = std::env::var_os(OPT_LEVEL_VAR);
     if IS_OPTIMIZING.load(Ordering::Relaxed) {
-        // Any optimization otherwise adds a ThinLTO pass for each crate, which lengthens the build.
-        command.env(OPT_LEVEL_VAR, "1").env("CARGO_PROFILE_DEV_LTO", "off");
+        level = Some("1".into());
+        command.env(OPT_LEVEL_VAR, "1");
     }
+    // Any optimization adds a ThinLTO pass for each crate, which lengthens the build. A level that the user has set gets
+    // the same treatment as xtask's own, so that the two share a build.
+    if level.is_some_and(|level| level != "0") && std::env::var_os(LTO_VAR).is_none() {
+        command.env(LTO_VAR, "off");
+    }
+
     command.current_dir(paths::root()).envs(std::env::join_paths(search_path()).map(|path| ("PATH", path)));
     command
 }
