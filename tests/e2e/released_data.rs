@@ -1,5 +1,6 @@
 //! The directories and backups that releases wrote open at another path with all their data.
 
+mod kept_options;
 mod named;
 
 use std::fs;

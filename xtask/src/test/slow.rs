@@ -44,7 +44,7 @@ const COMPOSE_TESTS: &[&str] = &[
 ];
 
 /// The latest release, from which the tests upgrade.
-const PREVIOUS_RELEASE: &str = "45f6dfef";
+const PREVIOUS_RELEASE: &str = "27e3571b";
 
 /// A nextest filter for the tests that the other suites leave out.
 pub(super) fn filter() -> String {
