@@ -2,6 +2,7 @@ module trireme.test/clients
 
 go 1.27.0
 
+// The k8s.io modules are those of the Kubernetes release that Trireme serves.
 require (
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc v1.48.0
