@@ -73,7 +73,7 @@ fn copy_docs(destination: &Path, source_url: Option<&str>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Reports each page that mdBook has neither rendered nor replaced with a redirect.
+/// Reports each page that mdBook has not rendered.
 fn unlisted(pages: &[PathBuf], html: &Path) -> Vec<String> {
     let docs = paths::root().join("docs");
     let pages = pages.iter().filter_map(|page| page.strip_prefix(&docs).ok());
