@@ -42,7 +42,7 @@ x-direct: &direct
 
 x-store: &store
   <<: *service
-  image: ${TRIREME_IMAGES:-trireme.local}/store:0.1.5
+  image: ${TRIREME_IMAGES:-trireme.local}/store:0.2.0
   depends_on:
     pki:
       condition: service_completed_successfully
@@ -86,7 +86,7 @@ services:
   # Generates missing keys and certificates, and copies each service's into its own volume.
   pki:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.2.0
     build:
       target: pki
       args: *build-args
@@ -163,7 +163,7 @@ services:
 
   apiserver:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/apiserver:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/apiserver:0.2.0
     build:
       target: apiserver
       args: *build-args
@@ -251,7 +251,7 @@ services:
 
   scheduler:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/scheduler:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/scheduler:0.2.0
     build:
       target: scheduler
       args: *build-args
@@ -274,7 +274,7 @@ services:
   # The controller manager. Its replicas (workers) divide the namespaces: docker compose up --detach --scale controllers=4
   controllers:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/controllers:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/controllers:0.2.0
     build:
       target: controllers
       args: *build-args
@@ -304,7 +304,7 @@ services:
   # The cluster's DNS. It registers its own endpoint, and Pods reach it at 10.96.0.10.
   dns:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/dns:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/dns:0.2.0
     build:
       target: dns
       args: *build-args
@@ -331,7 +331,7 @@ services:
   # Serves metrics.k8s.io, for `kubectl top` and autoscaling.
   metrics-server:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/metrics-server:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/metrics-server:0.2.0
     build:
       target: metrics-server
       args: *build-args
@@ -361,7 +361,7 @@ services:
   # Gives LoadBalancer Services an address and routes it to the nodes; deletes Nodes after a scale-down.
   cloud-controller:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/cloud-controller:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/cloud-controller:0.2.0
     build:
       target: cloud-controller
       args: *build-args
@@ -400,7 +400,7 @@ services:
   # Records changes, Events and audit records, for `trireme history` and `trireme audit`.
   recorder:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/recorder:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/recorder:0.2.0
     build:
       target: recorder
       args: *build-args
@@ -430,7 +430,7 @@ services:
   # Browsers reach it through the balancer. To sign in: docker compose run --rm cli trireme console
   console:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/console:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/console:0.2.0
     build:
       target: console
       args: *build-args
@@ -483,7 +483,7 @@ services:
 
   # A node, with its own containerd: docker compose up --detach --scale node=3
   node:
-    image: ${TRIREME_IMAGES:-trireme.local}/node:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/node:0.2.0
     build:
       target: node
       args: *build-args
@@ -589,7 +589,7 @@ services:
   # kubectl and trireme as the administrator: docker compose run --rm cli kubectl get pods
   cli:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/cli:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/cli:0.2.0
     build:
       target: cli
       args: *build-args
@@ -614,7 +614,7 @@ services:
   # Installs Traefik in the cluster, and is healthy from then on: docker compose --profile ingress up --detach --wait
   ingress:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/cli:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/cli:0.2.0
     profiles: [ingress]
     restart: "no"
     init: true
@@ -641,7 +641,7 @@ services:
   # docker compose run --rm -T backup > cluster.backup. See docs/guides/backup.md.
   backup: &backup
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.2.0
     profiles: [manual]
     restart: "no"
     # The backup goes to standard output, so Docker's log would hold a copy of it.
@@ -670,7 +670,7 @@ services:
   # docker compose up --detach scheduled-backup
   scheduled-backup:
     <<: *service
-    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.1.5
+    image: ${TRIREME_IMAGES:-trireme.local}/pki:0.2.0
     profiles: [backup]
     init: true
     # It writes to a host directory, which any user may own.

@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 use futures::executor::block_on;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use trireme_apiserver::{Context, Request, RequestInfo, UserInfo, apply_patch, decode_body};
+use trireme_apiserver::fuzz;
 use trireme_cel::{Env, Meter, Type, from_json, limit, to_json};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::codec::{self, Format, protobuf};
@@ -36,17 +36,9 @@ fn kind(api_version: &str, name: &str) -> Option<Arc<Kind>> {
     Registry::builtin().by_kind(group, version, name)
 }
 
-fn request(verb: &str, kind: &Kind, body: &[u8], content_type: &str) -> (Context, Request) {
-    let info = RequestInfo::resource(verb, &kind.group, &kind.version, &kind.plural);
-    let context = Context::new(info.clone(), UserInfo::default());
-    let request = Request { info, body: body.to_vec().into(), content_type: content_type.into(), ..Request::default() };
-    (context, request)
-}
-
 /// Decodes a request body as the API server does. Any error must be a client error.
 fn decode(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind>, Value)> {
-    let (context, request) = request("create", &kind, body, content_type);
-    match decode_body(&context, &kind, &request) {
+    match fuzz::decode(&kind, body, content_type) {
         Ok(object) => Some((kind, object)),
         Err(status) => {
             assert!((400..500).contains(&status.code), "{status:?}");
@@ -110,8 +102,7 @@ pub(crate) fn protobuf(data: &[u8]) {
 
 fn patch(data: &[u8], content_type: &str) {
     let kind = pods();
-    let (context, request) = request("patch", &kind, data, content_type);
-    let Ok(mut new) = apply_patch(&context, &kind, &request, &POD) else { return };
+    let Ok(mut new) = fuzz::patch(&kind, data, content_type, &POD) else { return };
     let context = trireme_kinds::Context::internal(Timestamp::UNIX_EPOCH);
     kind.prepare_update(&mut new, &POD, &context);
     kind.validate_update(&new, &POD, &context);
@@ -135,7 +126,7 @@ pub(crate) fn strategic_patch(data: &[u8]) {
 fn author(manager: &str) -> FieldWriter<'_> {
     static VERSION: LazyLock<Version> = LazyLock::new(|| {
         let (schema, ty) = (pods().schema.clone(), pods().ty);
-        Version { api_version: "v1".to_owned(), schema, ty, evolves: true, ignored: Set::default() }
+        Version { api_version: "v1".to_owned(), schema, ty, is_mutable: true, ignored: Set::default() }
     });
     FieldWriter { version: &VERSION, manager, subresource: "", now: Timestamp::UNIX_EPOCH }
 }

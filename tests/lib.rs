@@ -5,6 +5,5 @@
 
 pub mod api;
 pub mod certificates;
-mod compat;
 pub mod history;
 pub mod trace;

@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail};
 use trireme_testkit::Span;
 
-pub use crate::compat::trace::*;
-
 /// The services that take part in an apply.
 const SERVICES: [&str; 6] = ["apiserver", "store", "controllers", "scheduler", "kubelet", "proxy"];
 

@@ -120,7 +120,7 @@ async fn detects_an_unresponsive_server() -> anyhow::Result<()> {
     fixture.server.pause().await?;
     fixture.publish_up_to(20);
     let silent = async {
-        while sequence.due(Instant::now()) != Some(Missing::Silent) {
+        while sequence.due(Instant::now()) != Some(Missing::HeadOverdue) {
             let wait = sequence.deadline().unwrap_or_else(Instant::now).saturating_duration_since(Instant::now());
             if let Ok(Hint::Head(head)) = timeout(wait, fixture.subscriber.next()).await {
                 sequence.head(&head, Instant::now());

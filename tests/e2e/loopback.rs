@@ -29,7 +29,10 @@ pub(crate) fn stays_closed_to_pods(host_port: u16) -> anyhow::Result<()> {
     let port = server.local_addr()?.port();
     std::thread::spawn(move || server.incoming().for_each(drop));
     for closed in [port, host_port] {
-        ensure!(pod.is_blackholed(Ipv4Addr::LOCALHOST, closed, (gateway, port))?, "a Pod reaches 127.0.0.1:{closed}");
+        ensure!(
+            pod.is_blackholed(Ipv4Addr::LOCALHOST.into(), closed, (gateway.into(), port))?,
+            "a Pod reaches 127.0.0.1:{closed}"
+        );
     }
     sh("ip link delete loopback-test").map(drop)
 }

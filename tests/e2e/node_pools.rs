@@ -1,6 +1,6 @@
 //! NodePools, with real nodes.
 
-use std::{collections::BTreeSet, ffi::OsString, fs, os::unix::process::CommandExt as _, process::Command};
+use std::{collections::BTreeSet, ffi::OsString, fs, process::Command};
 
 use anyhow::{Context as _, ensure};
 use nix::{
@@ -8,6 +8,8 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::{Value, json};
+use trireme_machine::{api::Agent, state::StateDir};
+use trireme_proto::trireme::agent::v1::{CreateNodeRequest, DeleteNodeRequest};
 use trireme_testkit::{Cluster, Collector, kubectl, poll, trireme_binary};
 
 use crate::support::{LONG_TIMEOUT, is_ready, wait_for, wait_for_ready_pods, without_add_ons};
@@ -54,14 +56,21 @@ fn key_files(cluster: &Cluster) -> anyhow::Result<BTreeSet<OsString>> {
 /// Makes the requests of the cloud-controller, which is paused so that it does not delete the node as an orphan.
 fn create_and_delete_node(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     cluster.signal("cloud-controller", Signal::SIGSTOP)?;
-    for (request, body) in [("create", json!({"name": name, "resources": {}}).to_string()), ("delete", name.to_owned())]
-    {
-        let mut agent = Command::new(trireme_binary()?);
-        agent.arg0("trireme-agent").arg(format!("--request={request}-node")).arg("--state-dir").arg(cluster.state());
-        agent.env("TRACEPARENT", format!("00-{TRACE}-00f067aa0ba902b7-01"));
-        kubectl::run(agent, &body)?.ok()?;
-    }
+    let agent = Agent::of(&StateDir::open(&cluster.state())?.processes())?;
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let create = CreateNodeRequest { name: name.to_owned(), ..CreateNodeRequest::default() };
+        agent.client().create_node(in_trace(create)?).await?;
+        agent.client().delete_node(in_trace(DeleteNodeRequest { name: name.to_owned() })?).await?;
+        anyhow::Ok(())
+    })?;
     cluster.signal("cloud-controller", Signal::SIGCONT)
+}
+
+/// A request that belongs to the trace [`TRACE`].
+fn in_trace<T>(message: T) -> anyhow::Result<tonic::Request<T>> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("traceparent", format!("00-{TRACE}-00f067aa0ba902b7-01").parse()?);
+    Ok(request)
 }
 
 fn wait_for_diagnosis(cluster: &Cluster, object: &str, expected: &[&str]) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Checks that the JSON of real commands and endpoints has the keys that releases have recorded.
+//! Checks that the JSON of real commands and endpoints has the keys that the last release has recorded.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Running clusters of an earlier release are upgraded by the documented steps. The `slow` suite builds that release.
+//! Running clusters of the previous release are upgraded by the documented steps. The `slow` suite builds that release.
 
 use std::{
     fs,
@@ -25,7 +25,7 @@ fn previous_binary() -> anyhow::Result<PathBuf> {
 }
 
 #[test]
-#[ignore = "needs the trireme binary of 1e9fc20 or a later release in TRIREME_PREVIOUS"]
+#[ignore = "needs the trireme binary of the previous release in TRIREME_PREVIOUS"]
 fn a_cluster_with_a_joined_node_is_upgraded_and_grows() -> anyhow::Result<()> {
     let (lan, directory) = (Lan::new()?, tempfile::tempdir()?);
     let previous = previous_binary()?;
@@ -70,7 +70,7 @@ fn a_cluster_with_a_joined_node_is_upgraded_and_grows() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "needs the trireme binary of b28896e or a later release in TRIREME_PREVIOUS"]
+#[ignore = "needs the trireme binary of the previous release in TRIREME_PREVIOUS"]
 fn three_machines_are_upgraded_one_at_a_time_and_no_pod_restarts() -> anyhow::Result<()> {
     let mut cluster = OldCluster::start()?;
     let containers = cluster.containers()?;
@@ -109,7 +109,7 @@ fn three_machines_are_upgraded_one_at_a_time_and_no_pod_restarts() -> anyhow::Re
 }
 
 #[test]
-#[ignore = "needs the trireme binary of b28896e or a later release in TRIREME_PREVIOUS"]
+#[ignore = "needs the trireme binary of the previous release in TRIREME_PREVIOUS"]
 fn either_release_rotates_the_keys_of_a_half_upgraded_cluster() -> anyhow::Result<()> {
     let mut cluster = OldCluster::start()?;
     let containers = cluster.containers()?;

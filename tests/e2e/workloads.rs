@@ -123,7 +123,7 @@ impl SimulatedNode {
 fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(
         "--only store,apiserver,controllers --nodes 0 --controllers 2 --set controllers.shards=4 \
-         --set controllers.claim-duration=3s --set controllers.controllers=job,statefulset,serviceaccount",
+         --set controllers.lease-duration=3s --set controllers.controllers=job,statefulset,serviceaccount",
     ))?;
     let runtime = tokio::runtime::Runtime::new()?;
     let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Pod"));

@@ -133,7 +133,7 @@ enum Command {
     /// Run every test that CI leaves out, on one release build; resumable (root, Go).
     Verify(verify::Options),
     /// Benchmark the release build (root); `bench --help` lists the benchmarks.
-    #[command(disable_help_flag = true, visible_alias = "figures")]
+    #[command(disable_help_flag = true)]
     Bench {
         /// Measure the release archive's build, with link-time optimization. Precedes the benchmark's name.
         #[arg(long)]
@@ -153,8 +153,8 @@ enum Command {
     Reference,
     /// Regenerate the built-in kinds' schema table, crates/kinds/facts.txt, from the Kubernetes Go modules.
     Facts,
-    /// Record the Rust API, flags, protos, metrics, JSON keys and Compose names that later builds must keep (root).
-    RecordRelease(release::Options),
+    /// Record the flags, protocols, metrics, JSON keys and Compose names that later builds are compared with (root).
+    RecordRelease,
     /// Record the profile for `dist --pgo` from an instrumented control plane, and print its path.
     Pgo,
     /// Build the release archive, the Debian package and the install script, and print the archive's path.
@@ -212,7 +212,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Book(options) => book::build(&options).map(|page| println!("{}", page.display())),
         Command::Reference => test::update_reference(),
         Command::Facts => facts::run(),
-        Command::RecordRelease(options) => release::record(&options),
+        Command::RecordRelease => release::record(),
         Command::Pgo => pgo::record().map(|profile| println!("{}", profile.display())),
         Command::Dist(options) => dist::run(&options).map(|archive| println!("{}", archive.display())),
         Command::InstallTest(options) => install_test::run(&options),

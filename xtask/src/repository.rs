@@ -83,7 +83,7 @@ fn every_file_has_this_release_number() {
     assert!(chart.contains(&format!("\nversion: {VERSION}\nappVersion: \"{VERSION}\"\n")), "{chart}");
     assert_eq!(read("CHANGELOG.md").lines().find_map(|line| line.strip_prefix("## ")), Some(VERSION));
     let install = read("docs/start/install.md");
-    for command in commands(&install).iter().filter(|command| command.contains("0.1.")) {
+    for command in commands(&install).iter().filter(|command| command.contains("0.1.") || command.contains("0.2.")) {
         assert!(command.contains(VERSION), "{command}");
     }
 }

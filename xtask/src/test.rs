@@ -42,9 +42,6 @@ pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     if options.record {
         return budgets::record();
     }
-    if options.changed {
-        eprintln!("warning: --changed is deprecated; every selected suite runs");
-    }
     setup::require_linux()?;
 
     let started = Instant::now();

@@ -95,13 +95,11 @@ fn configure(state: &StateDir, set: BTreeMap<String, String>, unset: Vec<String>
     if state.processes().running()?.is_empty() {
         return specification::configure(state, &set, &unset, &directory, &Screen::plain().progress());
     }
-    if state.processes().pid(trireme_agent::NAME).is_some_and(runs_replaced_binary) {
+    if state.processes().pid(trireme_machine::process::AGENT).is_some_and(runs_replaced_binary) {
         announce_upgrade();
     }
-    let mut request = ConfigureRequest::default();
-    request.set = set.into_iter().collect();
-    request.unset = unset;
-    request.directory = directory.display().to_string();
+    let request =
+        ConfigureRequest { set: set.into_iter().collect(), unset, directory: directory.display().to_string() };
     let request = &request;
     operation::run(state, |mut agent| async move { agent.configure(request.clone()).await })
 }

@@ -90,7 +90,7 @@ pub(crate) async fn create(api: &Api, resource: &str, mut object: Value, dry_run
     let query = if dry_run { "?dryRun=All" } else { "" };
     post(api, &format!("{PATH}/{resource}{query}"), &object).await.map_err(|outcome| match outcome {
         Outcome::Refused(status) if status.message != Status::unknown_resource().message => anyhow::Error::new(*status),
-        Outcome::Refused(_) | Outcome::Stranger(_) => {
+        Outcome::Refused(_) | Outcome::NotAnApiServer(_) => {
             anyhow!("this cluster serves no {resource}: it must be Trireme, with the API server's flag --enable-{flag}")
         }
         outcome => error(outcome),

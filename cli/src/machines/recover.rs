@@ -9,7 +9,7 @@ use trireme_lifecycle::{
     membership::recover::{self, CONSEQUENCES, WriteSeed},
 };
 use trireme_machine::state::{STATE_DIR, StateDir};
-use trireme_network::overlay::GATEWAY_LABEL;
+use trireme_machinery::cidr::GATEWAY_LABEL;
 use trireme_store::backup::Seed;
 
 use crate::ui::{screen::Screen, state_dir::StateDirArg, terminal};

@@ -29,8 +29,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let no_cluster = || format!("there is no control plane in {}; use --state-dir", directory.display());
     let state = StateDir::existing(directory).with_context(no_cluster)?;
     state.cluster()?.with_context(no_cluster)?;
-    let mut request = RotateKeysRequest::default();
-    request.finish = options.finish;
-    request.force = options.force;
+    let request = RotateKeysRequest { finish: options.finish, force: options.force };
     operation::run(&state, |mut agent| async move { agent.rotate_keys(request).await })
 }

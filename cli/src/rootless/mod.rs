@@ -41,7 +41,6 @@ use trireme_machine::{
     host::{self, rootless::is_inside},
     multicall,
     process::{POLL_INTERVAL, Processes, environment},
-    removal::{self, Record},
     state::{self, StateDir},
 };
 
@@ -171,14 +170,7 @@ impl Namespaces {
     pub(crate) fn end(&self) -> anyhow::Result<()> {
         state::if_exists(&pid_file(&self.state), fs::remove_file)?;
         self.launcher.stop(&[LAUNCHER.to_owned()])?;
-        self.launcher.stop_orphans()?;
-
-        // Release 0.1.4 linked to a temporary directory, which RootlessKit leaves if it is killed.
-        let link = self.launcher.directory().join(SCRATCH);
-        if let Some(record) = fs::read_link(&link).ok().and_then(|target| Record::rootlesskit(&self.state, &target)) {
-            let _removed_by_rootlesskit = removal::remove_or_warn(&record);
-        }
-        state::if_exists(&link, fs::remove_file).map(drop)
+        self.launcher.stop_orphans().map(drop)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Makes RootlessKit forward the ports that `ports` chooses, and records and checks them for `trireme status`.
 
-use std::{net::Ipv4Addr, path::Path, time::Duration};
+use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -10,7 +10,6 @@ use tokio::{
 };
 use trireme_lifecycle::admin::AdminClient;
 use trireme_machine::{
-    host::rootless,
     process::probe,
     state::{self, StateDir},
 };
@@ -57,9 +56,7 @@ async fn watch_services(state: &StateDir, changed: &Notify) {
 pub(crate) async fn verified(state: &StateDir) -> anyhow::Result<Vec<Published>> {
     let mut ports = super::published(state);
     ports.retain(|port| port.error.is_none());
-
-    // The namespaces of release 0.1.4 have no such link, and no way to check, so their record is trusted.
-    if ports.is_empty() || !Path::new(rootless::HOST_DIRECTORY).is_symlink() {
+    if ports.is_empty() {
         return Ok(ports);
     }
 

@@ -19,7 +19,7 @@ where
     trireme_machine::runtime()?.block_on(async {
         let mut lines = agent.call(call).await?;
         while let Some(line) = lines.message().await.map_err(api::error)? {
-            if line.is_result { progress.notice(&line.text)? } else { progress.line(&line.text) }
+            if line.is_result { progress.result(&line.text)? } else { progress.line(&line.text) }
         }
         agent.ping().await
     })

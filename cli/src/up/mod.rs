@@ -24,12 +24,9 @@ use trireme_lifecycle::{
     converge::{Startup, Superseded, Target},
     specification, supervision, worker,
 };
-use trireme_machine::{
-    state::{
-        StateDir,
-        lock::{self, Lock},
-    },
-    teardown,
+use trireme_machine::state::{
+    StateDir,
+    lock::{self, Lock},
 };
 
 use self::{addons::Addons, examples::Examples};
@@ -113,7 +110,10 @@ pub(crate) fn serve(directory: &Path, launch: anyhow::Result<Launch>) -> anyhow:
     };
     let state = launch.startup.state.clone();
     state.processes().dismiss_agent()?;
-    trireme_agent::release_previous_addresses(&launch.startup.previous_plan().agent, &launch.startup.plan().agent)?;
+    trireme_machine::host::virtual_addresses::release_previous_addresses(
+        &launch.startup.previous_plan().agent,
+        &launch.startup.plan().agent,
+    )?;
     launch.startup.submit()?;
     supervise::serve(&state, move || launch.wait_in_foreground())
 }
@@ -137,10 +137,6 @@ fn stay_stopped(error: anyhow::Error) -> anyhow::Result<()> {
 pub(crate) fn serve_worker(state: &StateDir) -> anyhow::Result<()> {
     let _lock = lock::try_acquire(state.root())?.context("this node is already running")?;
     let processes = state.processes();
-    // The agent of an earlier release wrote no pid files. If it was killed, its processes still have their ports.
-    if processes.names()?.is_empty() && processes.any_started_here()? {
-        teardown::stop(state)?;
-    }
     if let Err(error) = node_service::upgrade(state) {
         eprintln!("warning: failed to update {}: {error:#}", node_service::UNIT);
     }

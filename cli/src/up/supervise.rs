@@ -7,7 +7,8 @@ use nix::sys::{
     signal::Signal,
     stat::{Mode, umask},
 };
-use trireme_agent::{Exit, NAME};
+use trireme_agent::Exit;
+use trireme_machine::process::AGENT;
 use trireme_machine::{
     binaries,
     host::systemd,
@@ -65,7 +66,7 @@ pub(crate) fn resume(directory: &Path, error: anyhow::Error) -> anyhow::Result<(
     let is_unsupervised = |state: &StateDir| {
         let processes = state.processes();
         processes.plan().is_some()
-            && processes.running().is_ok_and(|names| !names.is_empty() && !names.contains(&NAME.into()))
+            && processes.running().is_ok_and(|names| !names.is_empty() && !names.contains(&AGENT.into()))
     };
     let Some(state) = StateDir::existing(directory).filter(is_unsupervised) else { return Err(error) };
     eprintln!("warning: keeping the previous settings: {}", terminal::sanitize(&format!("{error:#}")));

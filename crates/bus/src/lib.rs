@@ -17,7 +17,6 @@
 
 mod address;
 mod args;
-mod compat;
 mod error;
 mod message;
 mod publisher;
@@ -25,7 +24,6 @@ pub mod sequence;
 mod subscriber;
 mod transport;
 
-pub use crate::compat::root::*;
 pub use args::BusArgs;
 pub use error::Error;
 pub use message::{Head, Hint, MAX_MESSAGE_BYTES, subject};

@@ -11,8 +11,6 @@ use trireme_proto::store::v1::BusMessage;
 
 use crate::Head;
 
-pub use crate::compat::sequence::*;
-
 /// How long a subscriber may lag a head or a read index before it reads the rest from the store.
 pub const MAX_LAG: Duration = Duration::from_millis(100);
 /// How long heads may be absent before the subscriber falls back to the store's watch.
@@ -41,7 +39,7 @@ pub enum Verdict {
     /// Deliver it: it is the next one.
     Deliver,
     /// A duplicate. Drop it: its revision was already delivered.
-    Known,
+    Duplicate,
     /// Read and deliver the revisions `from` to `to` inclusive from the store, [`Sequence::advance`] to `to`, and then
     /// submit the message again.
     Gap {
@@ -69,7 +67,7 @@ pub enum Missing {
         to: i64,
     },
     /// The head timeout expired. Follow the store's watch while [`Sequence::is_head_overdue`] is true.
-    Silent,
+    HeadOverdue,
 }
 
 /// The state of one subscriber.
@@ -84,7 +82,7 @@ pub struct Sequence {
     /// The highest target, and when it was set.
     target: (i64, Instant),
     last_head: Instant,
-    /// [`Missing::Silent`] has been reported since the last head.
+    /// [`Missing::HeadOverdue`] has been reported since the last head.
     timeout_reported: bool,
 }
 
@@ -122,7 +120,7 @@ impl Sequence {
             return rejection;
         }
         if position.revision <= self.delivered {
-            return Verdict::Known;
+            return Verdict::Duplicate;
         }
         self.raise_target(position.revision, now);
         if position.headers_only {
@@ -135,7 +133,7 @@ impl Sequence {
         Verdict::Deliver
     }
 
-    /// Handles a head. Returns [`Verdict::Known`] if it was accepted, or else why not. Missing revisions become due
+    /// Handles a head. Returns [`Verdict::Duplicate`] if it was accepted, or else why not. Missing revisions become due
     /// only later, since their messages may still be in flight.
     pub fn head(&mut self, head: &Head, now: Instant) -> Verdict {
         if let Some(rejection) = self.check_source(head.cluster_id, &head.incarnation, head.term) {
@@ -144,7 +142,7 @@ impl Sequence {
         self.last_head = now;
         self.timeout_reported = false;
         self.raise_target(head.revision, now);
-        Verdict::Known
+        Verdict::Duplicate
     }
 
     /// Records that a read index showed the store to have this revision.
@@ -172,7 +170,7 @@ impl Sequence {
         }
         if self.is_head_overdue(now) && !self.timeout_reported {
             self.timeout_reported = true;
-            return Some(Missing::Silent);
+            return Some(Missing::HeadOverdue);
         }
         None
     }
@@ -250,9 +248,9 @@ mod tests {
     #[test]
     fn delivers_next_revision_and_drops_old_ones() {
         let (mut seq, now) = sequence_at(10);
-        assert_eq!(seq.message(&position_at(1, 8, 9), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 8, 9), now), Verdict::Duplicate);
         assert_eq!(seq.message(&position_at(1, 10, 11), now), Verdict::Deliver);
-        assert_eq!(seq.message(&position_at(1, 10, 11), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 10, 11), now), Verdict::Duplicate);
         // Revisions need not be consecutive; only the previous revision matters.
         assert_eq!(seq.message(&position_at(1, 11, 15), now), Verdict::Deliver);
         assert_eq!(seq.revision(), 15);
@@ -265,7 +263,7 @@ mod tests {
         seq.advance(12);
         assert_eq!(seq.message(&position_at(1, 12, 13), now), Verdict::Deliver);
         // The overtaken message arrives too late.
-        assert_eq!(seq.message(&position_at(1, 11, 12), now), Verdict::Known);
+        assert_eq!(seq.message(&position_at(1, 11, 12), now), Verdict::Duplicate);
     }
 
     #[test]
@@ -274,13 +272,13 @@ mod tests {
         let large = Position { headers_only: true, ..position_at(1, 10, 11) };
         assert_eq!(seq.message(&large, now), Verdict::Gap { from: 11, to: 11 });
         seq.advance(11);
-        assert_eq!(seq.message(&large, now), Verdict::Known);
+        assert_eq!(seq.message(&large, now), Verdict::Duplicate);
     }
 
     #[test]
     fn lower_terms_other_incarnations_and_other_clusters_are_dropped() {
         let (mut seq, now) = sequence_at(10);
-        assert_eq!(seq.head(&head(3, 10), now), Verdict::Known);
+        assert_eq!(seq.head(&head(3, 10), now), Verdict::Duplicate);
         assert_eq!(seq.message(&position_at(2, 10, 11), now), Verdict::StaleTerm);
         assert_eq!(seq.head(&head(2, 99), now), Verdict::StaleTerm);
         assert_eq!(
@@ -326,12 +324,12 @@ mod tests {
         seq.expect(11, now);
         assert_eq!(seq.due(now + MAX_LAG), Some(Missing::Gap { from: 11, to: 11 }));
         seq.advance(11);
-        assert_eq!(seq.due(now + HEAD_TIMEOUT), Some(Missing::Silent));
+        assert_eq!(seq.due(now + HEAD_TIMEOUT), Some(Missing::HeadOverdue));
         assert_eq!(seq.due(now + 2 * HEAD_TIMEOUT), None);
         assert_eq!(seq.deadline(), None);
         seq.head(&head(1, 11), now + 3 * HEAD_TIMEOUT);
         assert!(!seq.is_head_overdue(now + 3 * HEAD_TIMEOUT));
-        assert_eq!(seq.due(now + 4 * HEAD_TIMEOUT), Some(Missing::Silent));
+        assert_eq!(seq.due(now + 4 * HEAD_TIMEOUT), Some(Missing::HeadOverdue));
     }
 
     /// What the network does with one message.
@@ -389,7 +387,7 @@ mod tests {
                     match seq.message(&position, now) {
                         Verdict::Deliver => { delivered.push(position.revision); break }
                         Verdict::Gap { from, to } => read(&mut seq, &mut delivered, from, to),
-                        Verdict::Known | Verdict::StaleTerm => break,
+                        Verdict::Duplicate | Verdict::StaleTerm => break,
                         other => panic!("{other:?}"),
                     }
                 }

@@ -16,6 +16,13 @@ pub enum Error {
     /// Evaluation failed for this input. Logical operators may absorb the error.
     #[error("{0}")]
     Evaluate(Arc<str>),
+    /// No overload of a function accepts its arguments. It holds the call, if that is known. Logical operators may absorb
+    /// the error.
+    #[error("no such overload{}", .0.as_ref().map(|call| format!(": {call}")).unwrap_or_default())]
+    NoSuchOverload(Option<Arc<str>>),
+    /// A map or an object lacks this key. Logical operators may absorb the error.
+    #[error("no such key: {0}")]
+    NoSuchKey(Arc<str>),
     /// The cost limit was exceeded. No operator absorbs this.
     #[error("operation cancelled: actual cost limit exceeded")]
     Cost,
@@ -45,7 +52,7 @@ impl Error {
     /// No overload of the function accepts these values.
     #[must_use]
     pub fn no_such_overload() -> Self {
-        Self::evaluate("no such overload")
+        Self::NoSuchOverload(None)
     }
 
     /// A failed type conversion.

@@ -280,7 +280,7 @@ impl<'a> Evaluator<'a> {
             Some(value) => Ok(value),
             None if optional => Ok(Value::Optional(None)),
             None if matches!(operand, Value::List(_)) => Err(Error::evaluate(format!("index out of bounds: {key}"))),
-            None => Err(Error::evaluate(format!("no such key: {key}"))),
+            None => Err(Error::NoSuchKey(key.to_string().into())),
         }
     }
 
@@ -304,7 +304,7 @@ impl<'a> Evaluator<'a> {
             }
             (Value::Optional(Some(inner)), key) => self.find(inner, key, presence_test),
             _ if presence_test => Ok(None),
-            _ => Err(Error::evaluate(format!("no such key: {key}"))),
+            _ => Err(Error::NoSuchKey(key.to_string().into())),
         }
     }
 
@@ -449,7 +449,7 @@ fn no_overload_error(function: &Function, args: &[Value]) -> Error {
         return Error::no_such_overload();
     }
     let types: Vec<String> = args.iter().map(|arg| arg.type_of().name().to_owned()).collect();
-    Error::evaluate(format!("no such overload: {}({})", function.name, types.join(", ")))
+    Error::NoSuchOverload(Some(format!("{}({})", function.name, types.join(", ")).into()))
 }
 
 /// Whether an overload accepts these values.

@@ -31,7 +31,6 @@
 
 mod ast;
 mod check;
-mod compat;
 mod env;
 mod error;
 mod estimate;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use trireme_client::Client;
-use trireme_client::backoff::Backoff;
 use trireme_pki::Identity;
+use trireme_service::backoff::Backoff;
 
 use self::validity::Validity;
 
@@ -26,7 +26,6 @@ const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Why a certificate was not obtained.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A request to the API server failed.
     #[error(transparent)]
@@ -54,7 +53,6 @@ pub enum Error {
 
 /// Why a certificate cannot be used. The message continues a sentence about the certificate.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Invalid {
     /// The file holds no certificate that a CA has issued for the identity.
     #[error("is missing")]
@@ -119,12 +117,8 @@ impl Certificate {
     }
 
     /// Obtains a certificate whenever the current one is invalid or has used 70 to 90 % of its lifetime. Never returns.
-    pub async fn keep_renewed(self, client: Client) {
-        self.keep_renewed_with(&client, || {}).await;
-    }
-
-    /// Like [`Self::keep_renewed`], and calls `on_failure` after each failed attempt.
-    pub async fn keep_renewed_with(&self, client: &Client, on_failure: impl Fn()) {
+    /// Calls `on_failure` after each failed attempt.
+    pub async fn keep_renewed(&self, client: &Client, on_failure: impl Fn()) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         // Spreads the renewals of nodes that joined together.
         let fraction = rand::random_range(0.7..0.9);

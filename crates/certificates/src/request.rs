@@ -7,9 +7,9 @@ use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateS
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tokio::time::Instant;
-use trireme_client::backoff::Backoff;
 use trireme_client::{Client, PostParams};
 use trireme_pki::{Identity, Usage};
+use trireme_service::backoff::Backoff;
 
 use crate::Error;
 

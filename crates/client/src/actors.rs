@@ -21,7 +21,7 @@ use crate::{Client, Error, Tasks};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// The delay after an API server has refused the stream, as those of Kubernetes and of earlier releases do.
+/// The delay after an API server has refused the stream, as Kubernetes' does.
 const REFUSED_DELAY: Duration = Duration::from_secs(60);
 /// How long a shutdown waits for the API server to see the end of the stream.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

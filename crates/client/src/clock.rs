@@ -44,7 +44,6 @@ pub(crate) trait Participant: Send + Sync {
 
 /// A key that a controller will reconcile later, although nothing has changed or failed.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Timer {
     /// The controller's name.
     pub controller: &'static str,
@@ -56,7 +55,6 @@ pub struct Timer {
 
 /// What controllers have left to do.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Activity {
     /// A key is queued or being reconciled, or a controller has not started.
     pub is_busy: bool,
@@ -66,7 +64,6 @@ pub struct Activity {
 
 /// What a controller's delayed keys mean to a clock that is moved ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Delays {
     /// The clock must stop at each.
     Deadlines,
@@ -156,12 +153,6 @@ impl Clock {
         stream::unfold(timeline.offset.subscribe(), next).boxed()
     }
 
-    /// A wall clock that starts at `wall` and follows tokio's (possibly paused) time.
-    #[must_use]
-    pub fn starting_at(wall: Timestamp) -> Self {
-        Self { anchor: Some((Instant::now(), wall)), timeline: None }
-    }
-
     /// Monotonic time, for durations and never for stored timestamps.
     #[must_use]
     pub fn monotonic(&self) -> Instant {
@@ -185,11 +176,6 @@ impl Clock {
     pub fn now_seconds(&self) -> Timestamp {
         let now = self.now();
         Timestamp::from_second(now.as_second()).unwrap_or(now)
-    }
-
-    /// Sleeps for `duration`.
-    pub async fn sleep(&self, duration: Duration) {
-        tokio::time::sleep(duration).await;
     }
 
     /// The time since `earlier`, or zero if that is in the future.

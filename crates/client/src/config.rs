@@ -243,12 +243,6 @@ impl Config {
         self.warnings = false;
         self
     }
-
-    /// The first word of the user agent.
-    #[must_use]
-    pub fn component(&self) -> &str {
-        self.user_agent.split('/').next().unwrap_or_default()
-    }
 }
 
 fn default_user_agent() -> String {

@@ -96,7 +96,7 @@ pub(crate) fn check_lease() -> Result<(), Error> {
         let lost = scope.guard.as_ref().is_some_and(|guard| guard.is_lost());
         scope.fence.as_ref().filter(|_| lost).map(|fence| fence.claim.clone())
     });
-    lost.ok().flatten().map_or(Ok(()), |lease| Err(Error::ClaimLost(lease)))
+    lost.ok().flatten().map_or(Ok(()), |lease| Err(Error::LeaseLost(lease)))
 }
 
 pub(crate) fn is_untraced() -> bool {

@@ -48,7 +48,7 @@ pub enum Error {
     Config(String),
     /// The shard lease was lost, so the request was not sent.
     #[error("shard lease {0} is no longer held")]
-    ClaimLost(String),
+    LeaseLost(String),
 }
 
 impl From<Status> for Error {
@@ -124,7 +124,7 @@ impl Error {
     /// The write was fenced off, because its shard lease is lost.
     #[must_use]
     pub fn is_lease_lost(&self) -> bool {
-        matches!(self, Error::ClaimLost(_)) || self.has_cause(cause::CLAIM_LOST)
+        matches!(self, Error::LeaseLost(_)) || self.has_cause(cause::LEASE_LOST)
     }
 
     /// Whether the Status has this cause.
@@ -136,19 +136,13 @@ impl Error {
     /// The write may or may not have happened. Repeat the same request until that is known.
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
-        self.is_unanswered() || self.code().is_some_and(|code| matches!(code, 500 | 502 | 503 | 504))
+        self.has_no_response() || self.code().is_some_and(|code| matches!(code, 500 | 502 | 503 | 504))
     }
 
     /// There was no response, so only a read can show what happened.
     #[must_use]
-    pub fn is_unanswered(&self) -> bool {
+    pub fn has_no_response(&self) -> bool {
         matches!(self, Error::Unreachable { .. } | Error::Disconnected(_))
-    }
-
-    /// The server's `Retry-After`, in seconds.
-    #[must_use]
-    pub fn retry_after(&self) -> Option<u64> {
-        self.status()?.retry_after_seconds().and_then(|s| u64::try_from(s).ok())
     }
 
     /// A stream ended unexpectedly.

@@ -38,15 +38,6 @@ impl ObjectKey {
     pub(crate) fn partition_key(&self) -> &str {
         if self.namespace.is_empty() { &self.name } else { &self.namespace }
     }
-
-    /// Parses `namespace/name` or `name`.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        match text.split_once('/') {
-            Some((namespace, name)) => Self::new(namespace, name),
-            None => Self::cluster(text),
-        }
-    }
 }
 
 impl fmt::Display for ObjectKey {
@@ -60,9 +51,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn display_round_trips() {
-        for text in ["default/web", "node-1"] {
-            assert_eq!(ObjectKey::parse(text).to_string(), text);
-        }
+    fn a_key_shows_its_namespace_if_it_has_one() {
+        assert_eq!(ObjectKey::new("default", "web").to_string(), "default/web");
+        assert_eq!(ObjectKey::new("", "node-1").to_string(), "node-1");
     }
 }

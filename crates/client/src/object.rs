@@ -181,18 +181,6 @@ impl DynObject {
     pub fn value(&self) -> &Value {
         &self.value
     }
-
-    /// `apiVersion` of the object.
-    #[must_use]
-    pub fn api_version(&self) -> &str {
-        self.value.get("apiVersion").and_then(Value::as_str).unwrap_or_default()
-    }
-
-    /// `kind` of the object.
-    #[must_use]
-    pub fn kind(&self) -> &str {
-        self.value.get("kind").and_then(Value::as_str).unwrap_or_default()
-    }
 }
 
 impl Object for DynObject {

@@ -26,8 +26,6 @@ use crate::object::Cacheable;
 use crate::params::PostParams;
 use crate::tasks::Tasks;
 
-pub use crate::compat::synced::*;
-
 /// The annotation that holds the revision.
 pub const REVISION: &str = "trireme.dev/synced-revision";
 /// The label with the Lease's role: `proxy` or `dns`.

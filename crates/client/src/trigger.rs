@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use trireme_telemetry::{Cause, Parent, TraceParent};
 
-pub use crate::compat::trigger::*;
-
 /// The number of causes kept per key. The newest are kept.
 const MAX_CAUSES: usize = 16;
 

@@ -66,8 +66,6 @@ pub(crate) struct FakeServer {
     pub(crate) watches_blocked: watch::Sender<bool>,
     /// The delay of every other REST GET.
     pub(crate) get_delay: watch::Sender<Duration>,
-    /// Whether there is a stream of writes, which earlier releases lack.
-    pub(crate) has_write_stream: watch::Sender<bool>,
     /// Blocks the writes on such streams while true.
     pub(crate) writes_blocked: watch::Sender<bool>,
     /// For each message on them, whether it was a write and not a cancellation.
@@ -83,7 +81,6 @@ impl Default for FakeServer {
             paused_resource: watch::Sender::new(None),
             lists_blocked: watch::Sender::new(false),
             watches_blocked: watch::Sender::new(false),
-            has_write_stream: watch::Sender::new(true),
             writes_blocked: watch::Sender::new(false),
             streamed: watch::Sender::default(),
             get_delay: watch::Sender::new(Duration::ZERO),
@@ -310,7 +307,7 @@ impl State {
             let lease = self.objects.get(&("leases".into(), "kube-system".into(), lease_name.clone()));
             if lease.map_or(0, |l| revision_of(&l.0)) != *epoch {
                 let status = Status::conflict(&resource, &name, "the shard lease moved");
-                return Err(status.with_cause(cause::CLAIM_LOST, "the shard lease moved", ""));
+                return Err(status.with_cause(cause::LEASE_LOST, "the shard lease moved", ""));
             }
         }
         if self.failing_prefix.is_some_and(|prefix| name.starts_with(prefix)) {

@@ -73,9 +73,6 @@ impl Writes for Service {
     type SubmitStream = ResponseStream<Outcome>;
 
     async fn submit(&self, call: Request<Streaming<Write>>) -> Result<Response<Self::SubmitStream>, Status> {
-        if !*self.0.has_write_stream.borrow() {
-            return Err(Status::unimplemented(""));
-        }
         let (metadata, _, writes) = call.into_parts();
         let fake = self.0.clone();
         let outcomes = writes.map_ok(move |write| {
@@ -86,8 +83,7 @@ impl Writes for Service {
             async move {
                 let Some(request) = write.request else { return Ok(Outcome::default()) };
                 service.0.writes_blocked.subscribe().wait_for(|blocked| !blocked).await.unwrap();
-                let mut outcome = Outcome::default();
-                outcome.id = write.id;
+                let mut outcome = Outcome { id: write.id, ..Outcome::default() };
                 match service.r#do(Request::from_parts(metadata, Default::default(), request)).await {
                     Ok(answer) => outcome.answer = Some(answer.into_inner()),
                     Err(status) => outcome.status = status.details().to_vec().into(),

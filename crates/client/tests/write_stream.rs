@@ -36,15 +36,6 @@ async fn no_write_waits_for_another() {
 }
 
 #[tokio::test]
-async fn a_server_without_the_stream_gets_each_write_once() {
-    let fixture = Fixture::new(Transport::Grpc).await;
-    fixture.fake.has_write_stream.send_replace(false);
-    try_join_all((0..10).map(|number| create(&fixture, number, 1))).await.unwrap();
-    create(&fixture, 10, 1).await.unwrap();
-    assert_eq!(fixture.fake.writes(), 11);
-}
-
-#[tokio::test]
 async fn a_dropped_write_is_cancelled() {
     let fixture = Fixture::new(Transport::Grpc).await;
     fixture.fake.writes_blocked.send_replace(true);
@@ -64,7 +55,7 @@ async fn the_end_of_a_stream_leaves_the_outcome_unknown() {
         wait_for_messages(&fixture, 1).await;
         fixture.fake.disconnect();
     };
-    assert!(tokio::join!(create(&fixture, 0, 1), disconnect).0.unwrap_err().is_unanswered());
+    assert!(tokio::join!(create(&fixture, 0, 1), disconnect).0.unwrap_err().has_no_response());
     fixture.fake.writes_blocked.send_replace(false);
     create(&fixture, 1, 1).await.unwrap();
 }

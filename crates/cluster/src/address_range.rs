@@ -18,8 +18,8 @@ pub struct AddressRange {
 
 impl AddressRange {
     /// The smallest network that contains the range. It may have further addresses, unless the range is a CIDR.
-    #[must_use]
-    pub fn cidr(self) -> Cidr {
+    #[cfg(test)]
+    fn cidr(self) -> Cidr {
         self.network
     }
 

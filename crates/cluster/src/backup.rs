@@ -15,7 +15,6 @@ const DEFAULT_REGION: &str = "us-east-1";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Backup {
     /// When to take a backup, as in a CronJob, such as `0 */12 * * *` or `@daily`. It is in UTC, unless it starts with a
     /// zone such as `CRON_TZ=Europe/Paris`. Without a schedule, no backups are taken.
@@ -47,7 +46,6 @@ pub struct Backup {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct S3 {
     /// The server's URL without the bucket, such as `https://s3.eu-west-1.amazonaws.com`. It has no default.
     #[serde(deserialize_with = "endpoint", skip_serializing_if = "Option::is_none")]
@@ -66,7 +64,6 @@ pub struct S3 {
 /// Where backups are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub enum Destination {
     /// A directory of each machine.
     Directory(PathBuf),
@@ -148,7 +145,7 @@ impl fmt::Display for Destination {
     }
 }
 
-/// Earlier releases reject unknown fields, so those that have their defaults are not stored.
+/// A field that has its default is not stored, because the previous release rejects a field that it does not know.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

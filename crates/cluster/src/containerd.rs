@@ -16,7 +16,6 @@ const REGISTRY_DIRECTORIES: [&str; 2] = ["/etc/containerd/certs.d", "/etc/docker
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Containerd {
     /// Directory of registry mirrors and CAs, laid out as containerd's certs.d: HOST/hosts.toml or HOST/ca.crt
     /// [default: /etc/containerd/certs.d, then /etc/docker/certs.d].

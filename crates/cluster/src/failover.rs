@@ -17,7 +17,6 @@ pub(crate) const BALANCER_PORTS: [u16; 2] = [10_267, 10_268];
 /// A machine of the control plane, as it has registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Server {
     /// The address at which other machines reach it.
     pub address: Ipv4Addr,
@@ -32,7 +31,6 @@ pub struct Server {
 /// The settings of the agent's failover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Failover {
     /// The credentials with which it reads the [`CONFIG_MAP`], Services and EndpointSlices.
     pub kubeconfig: PathBuf,
@@ -51,7 +49,6 @@ pub struct Failover {
 /// A balancer on the loopback interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Balancer {
     /// Its ports for REST and gRPC.
     pub ports: [u16; 2],
@@ -60,12 +57,6 @@ pub struct Balancer {
 }
 
 impl Server {
-    /// A machine with these ports for REST and gRPC.
-    #[must_use]
-    pub fn new(address: Ipv4Addr, [port, resources_port]: [u16; 2], zone: Option<String>) -> Self {
-        Self { address, port, resources_port, zone }
-    }
-
     /// Parses the data of the [`CONFIG_MAP`], and skips invalid entries.
     #[must_use]
     pub fn parse_all(data: &BTreeMap<String, String>) -> BTreeMap<String, Self> {

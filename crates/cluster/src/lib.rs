@@ -34,5 +34,5 @@ pub use node_paths::{CNI_CONFIGURATION, CniDirectories};
 pub use plan::{AgentSettings, Plan, Process, ReadinessCheck, RequestedCertificate, keys_version, service_name};
 pub use planner::plan;
 pub use replacements::Replacements;
-pub use setting::Setting;
+pub use setting::{Setting, rename_stored_flags};
 pub use spec::Spec;

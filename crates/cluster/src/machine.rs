@@ -13,7 +13,6 @@ use crate::network::{Network, bridge_ipv6};
 
 /// A machine, as the command that starts it has found it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Machine {
     /// What it runs, and where its credentials come from.
     pub role: Role,
@@ -47,7 +46,6 @@ pub struct Machine {
 
 /// What a machine runs, and where its credentials come from.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Role {
     /// A host of `trireme up`. It has the CAs' keys, and issues its certificates.
     ControlPlane(ControlPlane),
@@ -59,7 +57,6 @@ pub enum Role {
 
 /// The facts about a host of the control plane.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ControlPlane {
     /// The first host's address on the bridge of its nodes.
     pub bridge_address: Ipv4Addr,
@@ -78,7 +75,6 @@ pub struct ControlPlane {
 /// One of several machines of a control plane. Each runs every service, with one store member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Member {
     /// The name of the machine, and of its first Node.
     pub name: String,
@@ -94,7 +90,6 @@ pub struct Member {
 
 /// The facts about a joined node.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Worker {
     /// The API server's URL.
     pub server: String,
@@ -109,7 +104,6 @@ pub struct Worker {
 
 /// The facts about a node in its own container.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Container {
     /// The API server's gRPC endpoint.
     pub resources_endpoint: Option<String>,
@@ -121,7 +115,6 @@ pub struct Container {
 
 /// A node of a machine.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Node {
     /// The Node's name.
     pub name: String,

@@ -37,7 +37,6 @@ struct RangeRules {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Network {
     /// The families of Pods and Services. By default they are those of the ranges, or else IPv4.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +65,6 @@ pub struct Network {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum IpFamily {
     /// Only IPv4.
     Ipv4,
@@ -80,7 +78,6 @@ pub enum IpFamily {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ProxyMode {
     /// With one nftables table.
     #[default]

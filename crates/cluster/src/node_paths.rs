@@ -11,7 +11,6 @@ const RUNTIME_SOCKET: &str = "/run/containerd/containerd.sock";
 
 /// The directories in which a node's runtime finds its Pod network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CniDirectories {
     /// The configuration.
     pub configuration: PathBuf,

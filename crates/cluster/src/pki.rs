@@ -20,8 +20,8 @@ pub(crate) struct StoredIdentity(#[serde(with = "IdentityFormat")] pub(crate) Id
 #[serde(remote = "Identity", rename_all = "camelCase")]
 pub(crate) struct IdentityFormat {
     file: String,
-    #[serde(with = "CaNameFormat")]
-    authority: CaName,
+    #[serde(rename = "authority", with = "CaNameFormat")]
+    ca: CaName,
     common_name: String,
     organization: Option<String>,
     addresses: Vec<String>,

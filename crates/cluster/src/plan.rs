@@ -16,7 +16,6 @@ use crate::{CniDirectories, failover::Failover, pki::StoredIdentity};
 /// Everything that one machine runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Plan {
     /// The agent's own settings.
     pub agent: AgentSettings,
@@ -37,7 +36,6 @@ pub struct Plan {
 /// The agent's own settings. It restarts when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AgentSettings {
     /// Its binary.
     pub binary: PathBuf,
@@ -67,7 +65,6 @@ impl AgentSettings {
 
 /// A certificate that a joined node obtains with its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RequestedCertificate {
     /// Its subject.
     #[serde(with = "crate::pki::IdentityFormat")]
@@ -80,7 +77,6 @@ pub struct RequestedCertificate {
 
 /// The specification of a process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Process {
     /// Unique on the machine: names the log and the pid file.
     pub name: String,
@@ -107,7 +103,6 @@ pub struct Process {
 
 /// A readiness check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ReadinessCheck {
     /// `GET http://address:port/readyz` returns 200.
     Http(Ipv4Addr, u16),

@@ -217,7 +217,7 @@ impl<'a> Builder<'a> {
                 let text = Kubeconfig {
                     cluster: "trireme".to_owned(),
                     server: format!("https://{host}:{}", self.assigned_port("apiserver")?),
-                    authority: self.machine.ca.clone(),
+                    ca_pem: self.machine.ca.clone(),
                     user,
                     credentials: Credentials::Certificate { cert, key },
                 };

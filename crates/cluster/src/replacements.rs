@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Replacements {
     /// Do not run these components (comma-separated), so that others can take their place.
     #[arg(long, value_name = "COMPONENTS", value_delimiter = ',')]

@@ -11,7 +11,6 @@ use crate::{Process, service_name};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub struct Setting {
     /// The component's name.
     pub service: String,
@@ -35,11 +34,12 @@ impl FromStr for Setting {
     }
 }
 
+/// Reads a setting of a stored specification.
 impl TryFrom<String> for Setting {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+        rename_stored_flags(&text).parse()
     }
 }
 
@@ -47,6 +47,12 @@ impl From<Setting> for String {
     fn from(Setting { service, flag, value }: Setting) -> Self {
         format!("{service}.{flag}={value}")
     }
+}
+
+/// Gives the flags in stored text their current names. Releases up to 0.1.5 have stored an alias of `--lease-duration`.
+pub fn rename_stored_flags(text: &str) -> String {
+    let text = text.replace("controllers.claim-duration", "controllers.lease-duration");
+    text.replace("scheduler.claim-duration", "scheduler.lease-duration")
 }
 
 /// Sets each flag in every process of its service, replacing any previous value.
@@ -80,6 +86,12 @@ mod tests {
         assert_eq!(first, ["--leader-elect=true", "--grace=20s"]);
         assert_eq!(second, first);
         assert_eq!(other, ["--grace=40s", "--leader-elect=true"]);
+    }
+
+    #[test]
+    fn a_stored_flag_that_was_renamed_gets_its_new_name() {
+        let stored: Setting = serde_json::from_str(r#""scheduler.claim-duration=30s""#).unwrap();
+        assert_eq!(String::from(stored), "scheduler.lease-duration=30s");
     }
 
     #[test]

@@ -25,7 +25,6 @@ pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 #[cfg_attr(test, schemars(title = "Trireme cluster specification", extend("required" = ["version"])))]
-#[non_exhaustive]
 pub struct Spec {
     /// The version of this format.
     #[cfg_attr(test, schemars(extend("enum" = [VERSION])))]
@@ -97,7 +96,6 @@ pub struct Spec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Api {
     /// The API server's port. The default is the cluster's previous port, else 6443, else a free port.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -48,7 +48,6 @@ fn compress_with_dictionary(value: &[u8], dictionary: &[u8]) -> Vec<u8> {
 
 /// A value, which may be compressed.
 #[derive(Debug, Default, Clone)]
-#[non_exhaustive]
 pub struct Packed {
     block: Block,
     /// The dictionary of `block`. It shares its data with another value, and may outlive it.

@@ -19,12 +19,10 @@
 //! - An event counts only while the object is still in the state that the event explains.
 //! - Words in a log show that an application is failing and rank the causes. They are never the cause themselves.
 
-mod compat;
 mod model;
 mod report;
 mod rules;
 
-pub use crate::compat::root::*;
 pub use model::diagnosis::{Certainty, Component, Diagnosis, Evidence, Source};
 pub use model::facts::{Call, Facts, Outcome, Purpose, Subject};
 pub use model::need::Need;

@@ -83,20 +83,20 @@ fn facts(shared: &Value, case: &Value) -> Facts {
 
 fn call(value: &Value) -> Call {
     let purpose = match (&value["try"], &value["around"]) {
-        (Value::Bool(true), _) => Purpose::Try,
-        (_, Value::Bool(true)) => Purpose::Surroundings,
+        (Value::Bool(true), _) => Purpose::DryRun,
+        (_, Value::Bool(true)) => Purpose::Related,
         _ => Purpose::Subject,
     };
     let outcome = match text(&value["fault"]).as_str() {
         "" => Outcome::Refused(Box::new(serde_json::from_value(value["status"].clone()).unwrap())),
         "name" => Outcome::NoSuchHost("failed to lookup address information".to_owned()),
         "connection" => Outcome::NoConnection("Connection refused (os error 111)".to_owned()),
-        "silence" => Outcome::Silence("no answer within 5 s".to_owned()),
-        "trust" => Outcome::Distrust("invalid peer certificate: UnknownIssuer".to_owned()),
-        "names" => Outcome::Misnamed("certificate not valid for name \"a\"".to_owned()),
-        "expired" => Outcome::Outdated("certificate expired".to_owned()),
-        "early" => Outcome::Premature("certificate not valid yet".to_owned()),
-        "stranger" => Outcome::Stranger("404: <html>".to_owned()),
+        "silence" => Outcome::Timeout("no answer within 5 s".to_owned()),
+        "trust" => Outcome::UntrustedCertificate("invalid peer certificate: UnknownIssuer".to_owned()),
+        "names" => Outcome::WrongServerName("certificate not valid for name \"a\"".to_owned()),
+        "expired" => Outcome::CertificateExpired("certificate expired".to_owned()),
+        "early" => Outcome::CertificateNotYetValid("certificate not valid yet".to_owned()),
+        "stranger" => Outcome::NotAnApiServer("404: <html>".to_owned()),
         other => panic!("unknown fault {other}"),
     };
     Call { request: "GET /x".to_owned(), purpose, outcome }

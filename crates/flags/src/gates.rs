@@ -34,8 +34,7 @@ pub fn validate(component: Component, lists: &[String]) -> Result<Vec<String>, S
     Ok(warnings)
 }
 
-/// The warnings for the `featureGates` field of a configuration file. Released versions start with any value of that
-/// field, so nothing is rejected.
+/// The warnings for the `featureGates` field of a configuration file. No value of that field is rejected.
 #[must_use]
 pub fn field_warnings(component: Component, field: &Value) -> Vec<String> {
     let warning = |(name, value): (&String, &Value)| {

@@ -24,7 +24,6 @@ const HIDDEN_VALUE: &str = "CLASSIFIED";
 
 /// A service that replaces an upstream component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Component {
     /// Replaces etcd.
     Store,

@@ -11,7 +11,6 @@ pub const TIMELINE: &str = "recent";
 
 /// The changes, other than of a status, and the Events that the caller may see.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Timeline {
     /// Newest first.
     pub entries: Vec<Entry>,
@@ -24,7 +23,6 @@ pub struct Timeline {
 
 /// A change or an Event.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// Orders the entries.
     pub seq: i64,

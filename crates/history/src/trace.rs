@@ -12,7 +12,6 @@ pub const OTLP_PATH: &str = "/apis/history.trireme.dev/v1/traces";
 /// The spans of a trace that the caller may see.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Trace {
     /// In the order of [`sort_spans`].
     pub spans: Vec<Span>,
@@ -28,7 +27,6 @@ pub struct Trace {
 /// One operation of one service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Span {
     /// In hexadecimal.
     pub id: String,

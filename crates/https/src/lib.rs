@@ -12,7 +12,6 @@
 
 mod backlog;
 mod close;
-mod compat;
 mod frames;
 mod head_timeout;
 mod heads;
@@ -25,7 +24,6 @@ mod streams;
 mod targets;
 mod upgrade;
 
-pub use crate::compat::root::*;
 pub use frames::send_goaway;
 pub use server::{Settings, serve};
 pub use upgrade::{BandwidthLimit, Error, PROTOCOL_VERSION, Upgrade, join, relay};

@@ -48,11 +48,11 @@ pub struct Settings {
     pub keep_alive: Duration,
     /// The timeout for the TLS handshake, for reading the head of an HTTP/1.1 request, and for the first HTTP/2 request.
     /// Zero disables it.
-    pub head: Duration,
+    pub head_timeout: Duration,
     /// The graceful shutdown timeout, in seconds.
-    pub shutdown: u64,
+    pub shutdown_seconds: u64,
     /// Whether HTTP/2 clients can be sent a GOAWAY with [`send_goaway`](crate::send_goaway).
-    pub retires: bool,
+    pub sends_goaway: bool,
 }
 
 /// Serves an application, without installing signal handlers. `on_connect` is called for each connection after its
@@ -120,7 +120,8 @@ fn serve_boxed(
 ) -> io::Result<Server> {
     max_concurrent_tls_connect(MAX_CONCURRENT_HANDSHAKES);
     let workers = settings.workers.clamp(1, MAX_WORKERS);
-    let builder = ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown);
+    let builder =
+        ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown_seconds);
     let shutdown_signal = builder.graceful_shutdown_signal();
     let tls = (**tls).clone();
     let builder = builder.listen("https", listener, move || {
@@ -132,7 +133,7 @@ fn serve_boxed(
                 async move { shutdown_signal.notified().await }
             })
             .keep_alive(settings.keep_alive)
-            .client_request_timeout(settings.head)
+            .client_request_timeout(settings.head_timeout)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)
             .on_connect_ext(move |io: &AcceptedStream, data: &mut Extensions| {
                 io.share_with(data);
@@ -150,7 +151,11 @@ fn serve_boxed(
             })
             .finish(app());
         let mut acceptor = Acceptor::new(tls.clone());
-        acceptor.set_handshake_timeout(if settings.head.is_zero() { Duration::MAX } else { settings.head });
+        acceptor.set_handshake_timeout(if settings.head_timeout.is_zero() {
+            Duration::MAX
+        } else {
+            settings.head_timeout
+        });
         acceptor
             .map_err(TlsError::into_service_error)
             .map(move |io| wrap_connection(io, settings, http2_shutdown_signal.clone()))
@@ -171,8 +176,8 @@ fn wrap_connection(
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    let head = if http2 { Duration::ZERO } else { settings.head };
+    let head = if http2 { Duration::ZERO } else { settings.head_timeout };
     let io = TrackedStreams::new(Linger::new(io), http2, async move { shutdown.notified().await });
     let io = HeadTimeout::new(io, head, settings.keep_alive);
-    (InspectedStream::new(io, http2, (http2 && settings.retires).then(FrameWriter::new)), protocol, peer)
+    (InspectedStream::new(io, http2, (http2 && settings.sends_goaway).then(FrameWriter::new)), protocol, peer)
 }

@@ -71,7 +71,7 @@ struct Output<R>(Option<(ReaderStream<R>, oneshot::Sender<ReaderStream<R>>)>);
 pub enum Error {
     /// Invalid upgrade response: the backend neither switched protocols nor returned an error. Holds the status code.
     #[error("invalid upgrade response: status code {0}")]
-    Answer(u16),
+    InvalidResponse(u16),
     /// The connection to the backend was lost.
     #[error("unable to upgrade connection: {0}")]
     Lost(#[from] hyper::Error),
@@ -197,7 +197,7 @@ pub async fn relay(
             let text = Limited::new(backend_response.into_body(), MAX_ERROR_BYTES).collect().await;
             Ok(response.body(text.map(Collected::to_bytes).unwrap_or_default()))
         }
-        code => Err(Error::Answer(code)),
+        code => Err(Error::InvalidResponse(code)),
     }
 }
 

@@ -73,8 +73,13 @@ fn with_handle(head: Duration, test: impl AsyncFnOnce(u16, ServerHandle)) {
         let tls = tls::server_config(&identity, &ClientAuth::None, tls::ALPN_HTTP).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let settings =
-            Settings { workers: 1, keep_alive: TIMEOUT, head, shutdown: 2 * TIMEOUT.as_secs(), retires: false };
+        let settings = Settings {
+            workers: 1,
+            keep_alive: TIMEOUT,
+            head_timeout: head,
+            shutdown_seconds: 2 * TIMEOUT.as_secs(),
+            sends_goaway: false,
+        };
         let server = serve(
             listener,
             &tls,

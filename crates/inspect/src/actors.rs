@@ -39,6 +39,6 @@ pub async fn query(api: &Api, query: &Query) -> Result<Report, Outcome> {
 }
 
 fn unsupported() -> Outcome {
-    let message = "this API server does not report actors: it is not Trireme's, or is older than 0.1.5";
+    let message = "this API server does not report actors, because it is not Trireme's";
     Outcome::Refused(Box::new(Status::failure(404, Reason::NotFound, message)))
 }

@@ -81,7 +81,7 @@ pub async fn trace(api: &Api, id: &str) -> Result<Trace, Outcome> {
 pub fn request_error(failure: Outcome) -> anyhow::Error {
     match failure {
         Outcome::Refused(status) if status.code < 500 => anyhow!("{} ({})", status.message, status.code),
-        Outcome::Refused(_) | Outcome::Silence(_) => {
+        Outcome::Refused(_) | Outcome::Timeout(_) => {
             anyhow!("the recorder is unavailable: {failure}; see trireme why apiservice/{VERSION}.{GROUP}")
         }
         _ => anyhow!("{failure}"),
@@ -122,7 +122,7 @@ async fn get<T: DeserializeOwned>(
     let params = query.iter().filter(|(_, value)| !value.is_empty());
     let query: Vec<String> = params.map(|(name, value)| format!("{name}={}", escape(value))).collect();
     let response = api.get(&format!("/apis/{GROUP}/{VERSION}/{scope}{path}?{}", query.join("&"))).await?;
-    serde_json::from_value(response.body).map_err(|error| Outcome::Stranger(format!("invalid response: {error}")))
+    serde_json::from_value(response.body).map_err(|error| Outcome::NotAnApiServer(format!("invalid response: {error}")))
 }
 
 impl std::fmt::Display for Target<'_> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value;
 use trireme_machinery::codec::yaml;
+use trireme_machinery::error::Error;
 
 /// The files of a directory that are read.
 const EXTENSIONS: [&str; 3] = [".json", ".yaml", ".yml"];
@@ -95,10 +96,10 @@ pub fn yaml_document(text: &str) -> anyhow::Result<Value> {
     ensure!(!text.contains('\0'), "found a NUL byte; save the file as UTF-8, or as UTF-16 with a byte order mark");
     let parsed = yaml::parse(text.trim_start_matches('\u{feff}').as_bytes()).map_err(|error| {
         // These two messages quote the input.
-        match error.to_string() {
-            message if message.contains("cannot decode !!") => anyhow!("yaml: a value does not match its !! tag"),
-            message if message.contains("invalid map key") => anyhow!("yaml: invalid map key"),
-            message => anyhow!(message),
+        match error {
+            Error::YamlTag(_) => anyhow!("yaml: a value does not match its !! tag"),
+            Error::YamlKey(_) => anyhow!("yaml: invalid map key"),
+            error => anyhow!(error),
         }
     })?;
     ensure!(!parsed.too_deep, "the document is nested too deeply");

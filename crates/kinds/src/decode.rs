@@ -1,6 +1,7 @@
 //! Decoding a request's body into an object of a kind.
 
 use serde_json::Value;
+use trireme_machinery::codec::{self, StrictError};
 use trireme_machinery::schema::decode::{DecodeError, Strictness, decode_merged, normalise};
 use trireme_machinery::status::Status;
 
@@ -8,10 +9,8 @@ use crate::Kind;
 use crate::custom::Nulls;
 
 impl Kind {
-    /// Decodes an object of this kind. If requested, also returns the dropped fields (`unknown field "spec.foo"`). An
-    /// object that does not match the schema is a bad request, with Kubernetes' message.
-    #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
-    pub fn decode(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
+    /// Decodes an object of this kind. If requested, also returns the dropped fields.
+    pub fn decode(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<StrictError>), DecodeError> {
         let decoded = match &self.custom {
             Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Drop),
             None => normalise(&self.schema, self.ty, value, strictness),
@@ -20,8 +19,11 @@ impl Kind {
     }
 
     /// Like [`Self::decode`], for the result of a strategic merge patch or an apply.
-    #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
-    pub fn decode_merged(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
+    pub fn decode_merged(
+        &self,
+        value: Value,
+        strictness: Strictness,
+    ) -> Result<(Value, Vec<StrictError>), DecodeError> {
         let restored = match &self.custom {
             Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Keep),
             None => decode_merged(&self.schema, self.ty, value, strictness),
@@ -29,12 +31,11 @@ impl Kind {
         self.with_type_meta(restored)
     }
 
-    #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     fn with_type_meta(
         &self,
-        decoded: Result<(Value, Vec<String>), DecodeError>,
-    ) -> Result<(Value, Vec<String>), Status> {
-        let (mut obj, strict_errors) = decoded.map_err(|error| self.cannot_be_handled(&error))?;
+        decoded: Result<(Value, Vec<StrictError>), DecodeError>,
+    ) -> Result<(Value, Vec<StrictError>), DecodeError> {
+        let (mut obj, strict_errors) = decoded?;
         // The client may omit the type, since the request identifies it.
         if let Some(map) = obj.as_object_mut() {
             map.insert("apiVersion".to_owned(), self.api_version().into());
@@ -52,7 +53,7 @@ impl Kind {
     }
 
     /// The error for a body with unknown or duplicate fields under strict validation.
-    pub fn strict_decoding_error(&self, errors: &[String]) -> Status {
-        self.cannot_be_handled(&DecodeError(format!("strict decoding error: {}", errors.join(", "))))
+    pub fn strict_decoding_error(&self, errors: &[StrictError]) -> Status {
+        self.cannot_be_handled(&DecodeError(codec::strict_error(errors)))
     }
 }

@@ -166,7 +166,7 @@ impl Definition {
 
     /// The status tracks the usage that requests consume.
     pub(crate) fn tracks_usage(mut self) -> Self {
-        self.kind.rules.keeps_account = true;
+        self.kind.rules.tracks_usage = true;
         self
     }
 
@@ -267,7 +267,7 @@ impl Definition {
             self.kind.hooks = Arc::new(hooks);
         }
         self.kind.rules.disabled = Disabled::find(schema, self.kind.ty);
-        self.kind.rules.told = EmptyFields::find(schema, self.kind.ty);
+        self.kind.rules.empty_fields = EmptyFields::find(schema, self.kind.ty);
         Some(self.kind)
     }
 }

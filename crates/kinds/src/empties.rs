@@ -68,7 +68,7 @@ pub struct Empties(Vec<(String, Value)>);
 impl Empties {
     /// Collects them from an object as it was sent, before decoding.
     pub fn of(kind: &Kind, raw: &Value) -> Self {
-        Self(kind.rules.told.paths.iter().flat_map(|path| find(raw, path)).collect())
+        Self(kind.rules.empty_fields.paths.iter().flat_map(|path| find(raw, path)).collect())
     }
 
     /// Restores them where the field is absent. Missing parents are not created.

@@ -14,7 +14,6 @@
 mod builtin;
 mod cells;
 mod check;
-mod compat;
 mod conditions;
 pub mod connect;
 mod declarative;
@@ -65,7 +64,6 @@ mod scheduling;
 mod storage;
 mod storagemigration;
 
-pub use crate::compat::root::*;
 pub use admissionregistration::{expressions as admission, typing};
 pub use apiextensions::CLEANUP_FINALIZER;
 pub use core::valid_pod::ValidPod;

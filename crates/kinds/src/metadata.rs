@@ -11,8 +11,6 @@ use trireme_machinery::path::Path;
 use crate::Kind;
 use crate::check::JsonField;
 
-pub use crate::compat::metadata::*;
-
 /// The maximum total size of an object's annotations.
 pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
 const MAX_FIELD_MANAGER_LEN: usize = 128;

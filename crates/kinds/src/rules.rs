@@ -70,13 +70,13 @@ pub struct Rules {
     pub returns_deleted: bool,
     /// The status tracks usage (quota accounting). The API server writes it under its own identity, whichever user made
     /// the request.
-    pub keeps_account: bool,
+    pub tracks_usage: bool,
     /// Only the standard finalizers may lack a domain.
     pub standard_finalizers: bool,
     /// Fields that are dropped when an object is written.
     pub disabled: Disabled,
     /// The lists and maps for which an empty value is distinct from an unset (nil) one.
-    pub told: EmptyFields,
+    pub empty_fields: EmptyFields,
 }
 
 impl Default for Rules {
@@ -93,10 +93,10 @@ impl Default for Rules {
             propagation_warning: None,
             terminates: false,
             returns_deleted: false,
-            keeps_account: false,
+            tracks_usage: false,
             standard_finalizers: false,
             disabled: Disabled::default(),
-            told: EmptyFields::default(),
+            empty_fields: EmptyFields::default(),
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct TableColumn {
 #[derive(Debug, Clone, Copy)]
 pub enum Description {
     /// Literal text.
-    Words(&'static str),
+    Text(&'static str),
     /// The description of a type's field (`core.v1.PodSpec`, `nodeName`).
     Field(&'static str, &'static str),
 }
@@ -83,7 +83,7 @@ pub(crate) const fn wide(name: &'static str, ty: &'static str, description: Desc
 
 /// A literal column description.
 pub(crate) const fn literal(text: &'static str) -> Description {
-    Description::Words(text)
+    Description::Text(text)
 }
 
 /// A column description taken from a field.
@@ -113,7 +113,7 @@ impl TableColumn {
     /// The column as it is published.
     pub fn published(&self) -> Column {
         let (description, doc) = match self.description {
-            Description::Words(text) => (text.to_owned(), None),
+            Description::Text(text) => (text.to_owned(), None),
             Description::Field(ty, field) => (String::new(), Some((crate::facts::full_name(ty), field.to_owned()))),
         };
         Column {

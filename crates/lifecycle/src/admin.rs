@@ -21,7 +21,6 @@ use trireme_service::connect;
 const TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The client.
-#[non_exhaustive]
 pub struct AdminClient {
     address: SocketAddr,
     ca: PathBuf,

@@ -40,9 +40,10 @@ pub struct Progress(Arc<dyn Output>);
 struct Warnings;
 
 impl Output for Warnings {
-    /// Earlier releases had no other way to pass a warning.
-    fn line(&self, text: &str) {
-        text.strip_prefix("warning: ").into_iter().for_each(trireme_machine::notices::warn);
+    fn line(&self, _text: &str) {}
+
+    fn warning(&self, text: &str) {
+        trireme_machine::notices::warn(text);
     }
 }
 
@@ -90,7 +91,7 @@ impl Progress {
     }
 
     /// Reports a result.
-    pub fn notice(&self, text: &str) -> anyhow::Result<()> {
+    pub fn result(&self, text: &str) -> anyhow::Result<()> {
         self.0.result(&sanitize(text))
     }
 

@@ -100,7 +100,7 @@ impl Remote {
         };
         match timeout(TIMEOUT, exchange).await.context("no response").flatten().map_err(Failure::Connection)? {
             (StatusCode::OK, text) => Ok(text),
-            (StatusCode::NOT_FOUND, _) => Err(Failure::Rejected("it runs an earlier release, or no agent".to_owned())),
+            (StatusCode::NOT_FOUND, _) => Err(Failure::Rejected("it runs no agent".to_owned())),
             (_, text) => Err(Failure::Rejected(text)),
         }
     }

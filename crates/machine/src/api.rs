@@ -88,8 +88,7 @@ impl Agent {
                 Code::Unavailable | Code::Unknown | Code::Cancelled => {
                     if first_failure.get_or_insert_with(Instant::now).elapsed() > RESTART_TIMEOUT {
                         bail!(
-                            "this machine's agent does not respond; it may be of an earlier release, so restart it with \
-                             `trireme up` or `systemctl restart`"
+                            "this machine's agent does not respond; restart it with `trireme up` or `systemctl restart`"
                         );
                     }
                 }

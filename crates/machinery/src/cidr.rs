@@ -4,6 +4,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+/// Marks a Node as the gateway of the /24 or /64 that each of its InternalIPs is in. The value is the address at which
+/// nodes outside those subnets reach it, with `-` for each `:` of an IPv6 address. Kubelets cannot set labels with this
+/// prefix.
+pub const GATEWAY_LABEL: &str = "trireme.node-restriction.kubernetes.io/gateway";
+
 /// Parses `10.244.3.4/16` into the unmasked address and the prefix length. As in Kubernetes, the length may not have
 /// leading zeros.
 #[must_use]
@@ -69,12 +74,6 @@ impl Cidr {
     pub fn contains(self, other: Self) -> bool {
         other.bits >= self.bits && self.has(other.first)
     }
-
-    /// Whether any address is in both.
-    #[must_use]
-    pub fn overlaps(self, other: Self) -> bool {
-        self.contains(other) || other.contains(self)
-    }
 }
 
 fn mask(bits: u8) -> u32 {
@@ -130,11 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn contains_and_overlaps() {
+    fn contains_ranges_and_addresses() {
         let cluster = range("10.244.0.0/16");
         assert!(cluster.contains(range("10.244.9.0/24")) && cluster.contains(cluster));
-        assert!(!cluster.contains(range("10.0.0.0/8")) && cluster.overlaps(range("10.0.0.0/8")));
-        assert!(!cluster.overlaps(range("10.245.0.0/24")));
+        assert!(!cluster.contains(range("10.0.0.0/8")));
+        assert!(!cluster.contains(range("10.245.0.0/24")));
         assert!(cluster.has(Ipv4Addr::new(10, 244, 255, 255)) && !cluster.has(Ipv4Addr::new(10, 245, 0, 0)));
     }
 }

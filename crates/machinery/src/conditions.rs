@@ -4,8 +4,6 @@ use serde_json::{Value, json};
 
 use crate::tree;
 
-pub use crate::compat::conditions::*;
-
 fn all(object: &Value) -> &[Value] {
     tree::list(object, &["status", "conditions"])
 }

@@ -2,7 +2,6 @@
 
 /// An error in text that this crate parses. Each message matches Kubernetes'.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A selector of labels or fields that does not parse.
     #[error("{0}")]
@@ -31,6 +30,12 @@ pub enum Error {
     /// A body that is not YAML.
     #[error("{0}")]
     Yaml(String),
+    /// A YAML key that JSON cannot have. The message quotes the input.
+    #[error("yaml: invalid map key: {0}")]
+    YamlKey(String),
+    /// A YAML scalar that does not match its tag. The message quotes the input.
+    #[error("yaml: cannot decode {0}")]
+    YamlTag(String),
     /// A body that is not protobuf.
     #[error("{0}")]
     Protobuf(String),

@@ -34,8 +34,6 @@ pub enum ErrorType {
     TooLong,
     /// The list has too many items.
     TooMany,
-    /// The list has too few items.
-    TooFew,
     /// The value has too few characters.
     TooShort,
     /// The server could not check the field.
@@ -74,7 +72,6 @@ impl ErrorType {
             Self::Forbidden => "FieldValueForbidden",
             Self::TooLong => "FieldValueTooLong",
             Self::TooMany => "FieldValueTooMany",
-            Self::TooFew => "FieldValueTooFew",
             Self::TooShort => "FieldValueTooShort",
             Self::Internal => "InternalError",
             Self::TypeInvalid => "FieldValueTypeInvalid",
@@ -91,7 +88,6 @@ impl ErrorType {
             Self::Forbidden => "Forbidden",
             Self::TooLong => "Too long",
             Self::TooMany => "Too many",
-            Self::TooFew => "Too few",
             Self::TooShort => "Too short",
             Self::Internal => "Internal error",
         }
@@ -221,11 +217,6 @@ pub fn too_long(field: &Path, max: usize) -> Error {
 /// The list has more than `max` items.
 pub fn too_many(field: &Path, actual: usize, max: usize) -> Error {
     Error::new(ErrorType::TooMany, field, value_of(&actual), format!("must have at most {max} {}", plural(max, "item")))
-}
-
-/// The list has fewer than `min` items.
-pub fn too_few(field: &Path, actual: usize, min: usize) -> Error {
-    Error::new(ErrorType::TooFew, field, value_of(&actual), format!("must have at least {min} {}", plural(min, "item")))
 }
 
 /// The field could not be checked.

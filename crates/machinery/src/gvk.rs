@@ -75,15 +75,6 @@ impl fmt::Display for GroupVersionKind {
     }
 }
 
-// === impl GroupKind ===
-
-impl GroupKind {
-    /// Creates a `GroupKind` from its parts.
-    pub fn new(group: impl Into<String>, kind: impl Into<String>) -> Self {
-        Self { group: group.into(), kind: kind.into() }
-    }
-}
-
 impl fmt::Display for GroupKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_qualified(f, &self.kind, &self.group)
@@ -96,16 +87,6 @@ impl GroupVersionResource {
     /// Creates a `GroupVersionResource` from its parts.
     pub fn new(group: impl Into<String>, version: impl Into<String>, resource: impl Into<String>) -> Self {
         Self { group: group.into(), version: version.into(), resource: resource.into() }
-    }
-
-    /// The `apiVersion` of this resource's objects.
-    pub fn api_version(&self) -> String {
-        api_version(&self.group, &self.version)
-    }
-
-    /// The resource without its version.
-    pub fn group_resource(&self) -> GroupResource {
-        GroupResource { group: self.group.clone(), resource: self.resource.clone() }
     }
 }
 

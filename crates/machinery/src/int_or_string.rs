@@ -3,7 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::Error;
 use crate::go::quote;
@@ -21,20 +20,6 @@ pub enum IntOrString {
 // === impl IntOrString ===
 
 impl IntOrString {
-    /// Parses the text as an integer if possible.
-    pub fn parse(text: &str) -> Self {
-        text.parse().map_or_else(|_| Self::String(text.to_owned()), Self::Int)
-    }
-
-    /// Converts a JSON number or string.
-    pub fn from_value(value: &Value) -> Option<Self> {
-        match value {
-            Value::Number(number) => Some(Self::Int(i32::try_from(number.as_i64()?).ok()?)),
-            Value::String(text) => Some(Self::String(text.clone())),
-            _ => None,
-        }
-    }
-
     /// Returns the integer, or the percentage of `total`. Any other string is an error.
     pub fn scaled(&self, total: i32, round_up: bool) -> Result<i32, Error> {
         let text = match self {
@@ -73,17 +58,16 @@ mod tests {
 
     #[test]
     fn scales_percentages() {
-        let quarter = IntOrString::parse("25%");
+        let quarter = IntOrString::String("25%".into());
         assert_eq!(quarter.scaled(10, true), Ok(3));
         assert_eq!(quarter.scaled(10, false), Ok(2));
-        assert_eq!(IntOrString::parse("7"), IntOrString::Int(7));
         assert_eq!(IntOrString::Int(7).scaled(1, true), Ok(7));
         assert_eq!(
-            IntOrString::parse("x").scaled(1, true).unwrap_err().to_string(),
+            IntOrString::String("x".into()).scaled(1, true).unwrap_err().to_string(),
             "invalid value for IntOrString: invalid type: string is not a percentage"
         );
         assert_eq!(
-            IntOrString::parse("x%").scaled(1, true).unwrap_err().to_string(),
+            IntOrString::String("x%".into()).scaled(1, true).unwrap_err().to_string(),
             "invalid value for IntOrString: invalid value \"x%\": strconv.Atoi: parsing \"x\": invalid syntax"
         );
     }

@@ -19,7 +19,6 @@
 
 pub mod cidr;
 pub mod codec;
-mod compat;
 pub mod conditions;
 pub mod cron;
 pub mod diff;

@@ -192,15 +192,6 @@ pub fn set_resource_version(object: &mut Value, version: &str) {
     set_text(object, "resourceVersion", version);
 }
 
-/// Sets `metadata.resourceVersion` to the store's revision; 0 removes it.
-pub fn set_revision(object: &mut Value, revision: u64) {
-    if revision == 0 {
-        set_text(object, "resourceVersion", "");
-    } else {
-        set_text(object, "resourceVersion", &revision.to_string());
-    }
-}
-
 /// Sets `metadata.generation`; 0 removes it.
 pub fn set_generation(object: &mut Value, generation: i64) {
     set_or_remove(object, "generation", (generation != 0).then(|| generation.into()));
@@ -309,17 +300,12 @@ mod tests {
     fn writers_remove_empty_fields() {
         let mut object = json!({});
         set_name(&mut object, "a");
-        set_revision(&mut object, 5);
         add_finalizer(&mut object, "f");
         add_finalizer(&mut object, "f");
         set_annotation(&mut object, "k", "v");
-        assert_eq!(
-            object,
-            json!({"metadata": {"name": "a", "resourceVersion": "5", "finalizers": ["f"], "annotations": {"k": "v"}}})
-        );
+        assert_eq!(object, json!({"metadata": {"name": "a", "finalizers": ["f"], "annotations": {"k": "v"}}}));
         assert!(remove_finalizer(&mut object, "f"));
         assert!(!remove_finalizer(&mut object, "f"));
-        set_revision(&mut object, 0);
         assert_eq!(remove_annotation(&mut object, "k"), Some("v".into()));
         assert_eq!(object, json!({"metadata": {"name": "a"}}));
     }

@@ -7,8 +7,6 @@ use crate::quantity::Quantity;
 use crate::tree::items;
 use serde_json::{Map, Value};
 
-pub use crate::compat::resources::*;
-
 /// Amounts by name.
 pub type Resources = BTreeMap<String, Quantity>;
 

@@ -18,7 +18,6 @@ use crate::Error;
 use crate::gvk::GroupResource;
 use crate::meta;
 
-pub use crate::compat::shard::*;
 pub use selector::Selector;
 
 /// The annotation of a shard lease that holds its key range, as a [`Range`].

@@ -9,7 +9,6 @@ use crate::{Component, LABEL, NAMESPACE};
 
 /// An instance of a component that Prometheus can scrape.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Target {
     /// The component.
     pub component: Component,

@@ -14,7 +14,6 @@ use crate::{
 
 /// An address of an interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Address {
     /// The interface's index.
     pub link: u32,

@@ -19,7 +19,6 @@ pub type Mac = [u8; 6];
 
 /// An interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Link {
     /// Its index, by which addresses, routes and neighbors refer to it.
     pub index: u32,
@@ -35,20 +34,13 @@ pub struct Link {
 
 /// The settings of a VXLAN device that learns no addresses.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Vxlan {
-    id: u32,
-    port: u16,
-    local: IpAddr,
-}
-
-impl Vxlan {
-    /// `local` is the source of the outer packets, and determines their family. If it is unspecified, the kernel
-    /// chooses a source.
-    #[must_use]
-    pub fn new(id: u32, port: u16, local: IpAddr) -> Self {
-        Self { id, port, local }
-    }
+    /// The VXLAN network identifier.
+    pub id: u32,
+    /// The UDP port.
+    pub port: u16,
+    /// The source address of its packets.
+    pub local: IpAddr,
 }
 
 impl Link {

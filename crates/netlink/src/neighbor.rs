@@ -17,7 +17,6 @@ use crate::{
 
 /// A table that pairs IP addresses with Ethernet addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NeighborTable {
     /// ARP's or neighbor discovery's: the Ethernet address of a next hop.
     Neighbors,

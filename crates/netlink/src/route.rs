@@ -23,7 +23,6 @@ use crate::{
 
 /// A route.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Route {
     /// The network that it leads to.
     pub destination: IpNet,

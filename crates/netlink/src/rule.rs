@@ -13,7 +13,6 @@ use crate::{
 
 /// Selects the routing table for packets to a network.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Rule {
     priority: u32,
     destination: IpNet,

@@ -75,7 +75,7 @@ fn vxlan_entries_of_both_families() {
     let mut netlink = isolated();
     for [local, peer, ..] in FAMILIES {
         let (local, neighbor) = (local.parse::<IpNet>().unwrap().addr(), (peer.parse().unwrap(), [2, 0, 0, 0, 0, 2]));
-        netlink.add_vxlan("vx0", MAC, 1400, Vxlan::new(7, 4789, local)).unwrap();
+        netlink.add_vxlan("vx0", MAC, 1400, Vxlan { id: 7, port: 4789, local }).unwrap();
         netlink.set_up("vx0", true).unwrap();
         let details = shown("ip -details link show vx0");
         assert!(details.contains(&format!("id 7 local {local} ")) && details.contains("dstport 4789"), "{details}");

@@ -3,26 +3,18 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use trireme_machinery::cidr::Cidr;
 
 /// A set of addresses of both families, stored as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AddressSet(Vec<(IpAddr, IpAddr)>);
 
 impl AddressSet {
-    /// The addresses of `cidr` that are in none of `exceptions`.
-    #[must_use]
-    pub fn block(cidr: Cidr, exceptions: &[Cidr]) -> Self {
-        let widen = |cidr: &Cidr| IpNet::new_assert(cidr.first().into(), cidr.bits());
-        Self::ip_block(widen(&cidr), &exceptions.iter().map(widen).collect::<Vec<_>>())
-    }
-
     pub(crate) fn ip_block(cidr: IpNet, exceptions: &[IpNet]) -> Self {
         let holes = exceptions.iter().filter(|hole| hole.contains(&cidr) || cidr.contains(*hole));
-        let holes = Self::from_ip_ranges(holes.map(|hole| (hole.network(), hole.broadcast())));
+        let holes = Self::from_ranges(holes.map(|hole| (hole.network(), hole.broadcast())));
         let mut ranges = Vec::new();
         let mut next = Some(cidr.network());
-        for (first, last) in holes.ip_ranges() {
+        for (first, last) in holes.ranges() {
             ranges.extend(next.filter(|start| *start < first).zip(offset(first, -1)));
             next = offset(last, 1);
         }
@@ -32,7 +24,7 @@ impl AddressSet {
 
     /// The union of inclusive ranges, each within one family.
     #[must_use]
-    pub fn from_ip_ranges(ranges: impl IntoIterator<Item = (IpAddr, IpAddr)>) -> Self {
+    pub fn from_ranges(ranges: impl IntoIterator<Item = (IpAddr, IpAddr)>) -> Self {
         let mut sorted: Vec<_> = ranges.into_iter().collect();
         sorted.sort_unstable();
         let mut merged: Vec<(IpAddr, IpAddr)> = Vec::new();
@@ -46,41 +38,20 @@ impl AddressSet {
     }
 
     /// The first and last address of each range, with IPv4 before IPv6.
-    pub fn ip_ranges(&self) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+    pub fn ranges(&self) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         self.0.iter().copied()
-    }
-
-    /// The first and last address of each IPv4 range.
-    pub fn ranges(&self) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
-        self.ip_ranges().filter_map(|range| match range {
-            (IpAddr::V4(first), IpAddr::V4(last)) => Some((first, last)),
-            _ => None,
-        })
     }
 
     /// Whether the set has this address.
     #[must_use]
-    pub fn contains_ip(&self, address: IpAddr) -> bool {
-        self.ip_ranges().any(|(first, last)| (first..=last).contains(&address))
-    }
-
-    /// Whether the set has this IPv4 address.
-    #[must_use]
-    pub fn contains(&self, address: Ipv4Addr) -> bool {
-        self.contains_ip(address.into())
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.ranges().any(|(first, last)| (first..=last).contains(&address))
     }
 
     /// Whether the set has no address.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-}
-
-/// The union of inclusive ranges.
-impl FromIterator<(Ipv4Addr, Ipv4Addr)> for AddressSet {
-    fn from_iter<I: IntoIterator<Item = (Ipv4Addr, Ipv4Addr)>>(ranges: I) -> Self {
-        Self::from_ip_ranges(ranges.into_iter().map(|(first, last)| (first.into(), last.into())))
     }
 }
 
@@ -102,7 +73,7 @@ mod tests {
     }
 
     fn text(set: &AddressSet) -> Vec<String> {
-        set.ip_ranges().map(|(first, last)| format!("{first}-{last}")).collect()
+        set.ranges().map(|(first, last)| format!("{first}-{last}")).collect()
     }
 
     #[test]
@@ -119,9 +90,9 @@ mod tests {
     #[test]
     fn a_union_merges_ranges_that_overlap_or_touch() {
         let blocks = [block("0.0.0.0/0", &["10.0.0.1/32"]), block("10.0.0.1/32", &[]), block("250.0.0.0/8", &[])];
-        let union: AddressSet = blocks.iter().flat_map(AddressSet::ranges).collect();
+        let union = AddressSet::from_ranges(blocks.iter().flat_map(AddressSet::ranges));
         assert_eq!(text(&union), ["0.0.0.0-255.255.255.255"]);
-        let both = AddressSet::from_ip_ranges(union.ip_ranges().chain(block("::/127", &[]).ip_ranges()));
+        let both = AddressSet::from_ranges(union.ranges().chain(block("::/127", &[]).ranges()));
         assert_eq!(text(&both), ["0.0.0.0-255.255.255.255", "::-::1"]);
     }
 }

@@ -18,24 +18,12 @@ pub struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// The policies that block an IPv4 connection at the client (egress) or at the server (ingress); empty if it is
-    /// allowed.
+    /// The policies that block a connection between these addresses of the client and the server, at the client (egress)
+    /// or at the server (ingress); empty if it is allowed.
     ///
     /// Policies are additive: either one of those that isolate the Pod allows the connection, or all of them block it.
     #[must_use]
     pub fn blocked_by<'p>(
-        &self,
-        direction: Direction,
-        policies: &'p [Policy],
-        namespaces: &Namespaces,
-    ) -> Vec<&'p Policy> {
-        let addresses = [self.from, self.to].map(|pod| pod.address.map(IpAddr::V4));
-        self.blocked_between(addresses, direction, policies, namespaces)
-    }
-
-    /// [`Self::blocked_by`] for a connection between these addresses of the client and the server, of either family.
-    #[must_use]
-    pub fn blocked_between<'p>(
         &self,
         [from, to]: [Option<IpAddr>; 2],
         direction: Direction,
@@ -47,8 +35,7 @@ impl Connection<'_> {
             Direction::Egress => (self.from, self.to, to),
         };
         let isolating: Vec<&Policy> = policies.iter().filter(|policy| policy.isolates(subject, direction)).collect();
-        let allows =
-            |rule: &Rule| rule.allows_peer_at(peer, address, namespaces) && rule.allows_port(self.to, self.port);
+        let allows = |rule: &Rule| rule.allows_peer(peer, address, namespaces) && rule.allows_port(self.to, self.port);
         let is_allowed = isolating.iter().filter_map(|policy| policy.rules(direction)).flatten().any(allows);
         // A Pod cannot be isolated from itself.
         if is_allowed || subject == peer { Vec::new() } else { isolating }
@@ -85,7 +72,9 @@ mod tests {
         let policies: Vec<Policy> = specs.iter().map(policy).collect();
         let to = &pod("x", "server", "10.0.0.9");
         let is_allowed = |from: &&Pod| {
-            let blocked_by = |direction| Connection { from, to, port }.blocked_by(direction, &policies, &namespaces);
+            let addresses = [*from, to].map(|pod| pod.addresses.iter().copied().find(IpAddr::is_ipv4));
+            let blocked_by =
+                |direction| Connection { from, to, port }.blocked_by(addresses, direction, &policies, &namespaces);
             blocked_by(Direction::Ingress).is_empty() && blocked_by(Direction::Egress).is_empty()
         };
         let candidates = [pod("x", "a", "10.0.0.1"), pod("y", "a", "10.0.1.1"), pod("y", "b", "10.0.1.2")];
@@ -112,7 +101,7 @@ mod tests {
         let is_allowed = |address: &str| {
             let (connection, addresses) =
                 (Connection { from, to, port: PortRange::single(Tcp, 80) }, [address.parse().ok(), None]);
-            connection.blocked_between(addresses, Direction::Ingress, &policies, &Namespaces::new()).is_empty()
+            connection.blocked_by(addresses, Direction::Ingress, &policies, &Namespaces::new()).is_empty()
         };
         assert_eq!(["fd00::1", "fd01::1", "10.0.0.1"].map(is_allowed), [true, false, false]);
     }

@@ -13,6 +13,6 @@ mod port;
 
 pub use addresses::AddressSet;
 pub use connection::Connection;
-pub use pod::{Labels, Namespaces, Pod, labels, pod_ips};
+pub use pod::{Labels, Namespaces, Pod, labels};
 pub use policy::{Direction, Peer, Policy, Rule};
 pub use port::{Port, PortRange, Protocol};

@@ -1,7 +1,7 @@
 //! The parts of Pods and Namespaces that policies refer to.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use serde_json::Value;
 use trireme_machinery::tree;
@@ -22,8 +22,7 @@ pub fn labels(object: &Value) -> Labels {
 }
 
 /// The addresses of a Pod object: at most one of each family, the primary first.
-#[must_use]
-pub fn pod_ips(pod: &Value) -> Vec<IpAddr> {
+fn pod_ips(pod: &Value) -> Vec<IpAddr> {
     let entries = tree::list(pod, &["status", "podIPs"]).iter().map(|entry| tree::text(entry, &["ip"]));
     let mut addresses: Vec<IpAddr> = Vec::new();
     for address in entries.chain([tree::text(pod, &["status", "podIP"])]).filter_map(|ip| ip.parse::<IpAddr>().ok()) {
@@ -45,8 +44,8 @@ pub struct Pod {
     pub node: String,
     /// Its labels.
     pub labels: Labels,
-    /// Its IPv4 address, once the kubelet has reported it. [`pod_ips`] returns those of both families.
-    pub address: Option<Ipv4Addr>,
+    /// Its addresses, once the kubelet has reported them: at most one of each family, the primary first.
+    pub addresses: Vec<IpAddr>,
     /// Its containers' named ports.
     pub named_ports: Vec<(String, PortRange)>,
 }
@@ -60,7 +59,6 @@ impl Pod {
         if is_finished || pod["spec"]["hostNetwork"] == true {
             return None;
         }
-        let address = pod_ips(pod).into_iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
         let is_sidecar = |container: &&Value| container["restartPolicy"] == "Always";
         let sidecars = tree::list(pod, &["spec", "initContainers"]).iter().filter(is_sidecar);
         let containers = tree::list(pod, &["spec", "containers"]).iter().chain(sidecars);
@@ -70,7 +68,7 @@ impl Pod {
             name: tree::text(pod, &["metadata", "name"]).to_owned(),
             node: tree::text(pod, &["spec", "nodeName"]).to_owned(),
             labels: labels(pod),
-            address,
+            addresses: pod_ips(pod),
             named_ports: ports.filter_map(named_port).collect(),
         })
     }

@@ -110,17 +110,11 @@ impl Rule {
         }
     }
 
-    /// Whether `pod` is among the peers, over IPv4.
-    #[must_use]
-    pub fn allows_peer(&self, pod: &Pod, namespaces: &Namespaces) -> bool {
-        self.allows_peer_at(pod, pod.address.map(IpAddr::V4), namespaces)
-    }
-
     /// Whether `pod` is among the peers when it uses this address.
     #[must_use]
-    pub fn allows_peer_at(&self, pod: &Pod, address: Option<IpAddr>, namespaces: &Namespaces) -> bool {
+    pub fn allows_peer(&self, pod: &Pod, address: Option<IpAddr>, namespaces: &Namespaces) -> bool {
         let matches = |peer: &Peer| match peer {
-            Peer::Block(block) => address.is_some_and(|address| block.contains_ip(address)),
+            Peer::Block(block) => address.is_some_and(|address| block.contains(address)),
             _ => peer.matches(pod, namespaces),
         };
         self.peers.as_ref().is_none_or(|peers| peers.iter().any(matches))
@@ -151,7 +145,7 @@ impl Peer {
         }
     }
 
-    /// Whether `pod` matches this peer, over IPv4.
+    /// Whether `pod` matches this peer, with any of its addresses.
     #[must_use]
     pub fn matches(&self, pod: &Pod, namespace_labels: &Namespaces) -> bool {
         match self {
@@ -160,7 +154,7 @@ impl Peer {
                 namespace_labels.get(&pod.namespace).is_some_and(|labels| namespaces.matches(labels))
                     && pods.matches(&pod.labels)
             }
-            Self::Block(addresses) => pod.address.is_some_and(|address| addresses.contains(address)),
+            Self::Block(addresses) => pod.addresses.iter().any(|address| addresses.contains(*address)),
         }
     }
 }

@@ -23,7 +23,6 @@ const MAX_MESSAGE_CHARS: usize = 400;
 
 /// What a pool avoids for a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Scaling {
     /// Adding a node for its Pods.
     Up,
@@ -33,7 +32,6 @@ pub enum Scaling {
 
 /// The failures of one workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Backoff {
     /// What failed.
     pub scaling: Scaling,

@@ -19,7 +19,6 @@ const ENABLE_DAEMON_EVICTION: &str = "cluster-autoscaler.kubernetes.io/enable-ds
 
 /// A stage of a drain. The node's taint stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Drain {
     /// Whether the workloads have left.
     pub is_final: bool,
@@ -29,7 +28,6 @@ pub struct Drain {
 
 /// What a drain does next.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Next<'a> {
     /// Evicts these Pods. There are none while it waits for Pods to stop.
     Evict(Vec<&'a Pod>),

@@ -33,7 +33,6 @@ pub const CREATE_FAILED: &str = "CreateFailed";
 
 /// A group of identical nodes. `crd.yaml` describes the fields.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub struct NodePool {
     pub metadata: ObjectMeta,
@@ -44,7 +43,6 @@ pub struct NodePool {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Spec {
     pub min_size: usize,
@@ -66,7 +64,6 @@ struct Template {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Status {
     pub observed_generation: Option<i64>,

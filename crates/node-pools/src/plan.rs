@@ -29,7 +29,6 @@ pub struct Facts<'a> {
 
 /// A change to a pool's nodes.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Step<'a> {
     /// Creates a Node in this zone.
     Create(&'a str),

@@ -51,7 +51,7 @@ pub struct Identity {
     /// Stem of the files `<file>.crt` and `<file>.key`.
     pub file: String,
     /// The signing CA.
-    pub authority: CaName,
+    pub ca: CaName,
     /// The subject's CN: the user name of a client.
     pub common_name: String,
     /// The subject's O: the group of a client.
@@ -66,7 +66,7 @@ impl Identity {
     fn client(file: &str, ca: CaName, common_name: &str, group: Option<&str>) -> Self {
         Self {
             file: file.to_owned(),
-            authority: ca,
+            ca,
             common_name: common_name.to_owned(),
             organization: group.map(str::to_owned),
             addresses: Vec::new(),
@@ -93,7 +93,7 @@ impl Identity {
         }
         Self {
             file: "apiserver".to_owned(),
-            authority: CaName::Cluster,
+            ca: CaName::Cluster,
             common_name: "kube-apiserver".to_owned(),
             organization: None,
             addresses: names,
@@ -131,7 +131,7 @@ impl Identity {
         names.extend(addresses.iter().filter(|a| !names.contains(a)).cloned().collect::<Vec<_>>());
         Self {
             file: format!("store-{name}"),
-            authority: CaName::Store,
+            ca: CaName::Store,
             common_name: name.to_owned(),
             organization: None,
             addresses: names,
@@ -146,7 +146,7 @@ impl Identity {
         names.extend(addresses.iter().filter(|a| !names.contains(a)).cloned().collect::<Vec<_>>());
         Self {
             file: "bus".to_owned(),
-            authority: CaName::Store,
+            ca: CaName::Store,
             common_name: "nats".to_owned(),
             organization: None,
             addresses: names,
@@ -267,7 +267,7 @@ impl Identity {
         names.extend(addresses.iter().cloned());
         Self {
             file: format!("kubelet-{node}-server"),
-            authority: CaName::Cluster,
+            ca: CaName::Cluster,
             common_name: format!("system:node:{node}"),
             organization: Some("system:nodes".to_owned()),
             addresses: names,

@@ -43,7 +43,7 @@ pub struct Kubeconfig {
     /// `https://host:port` of the API server.
     pub server: String,
     /// The CA certificate as PEM, embedded as `certificate-authority-data`.
-    pub authority: String,
+    pub ca_pem: String,
     /// Name of the user.
     pub user: String,
     /// The user's credentials.
@@ -62,10 +62,10 @@ impl Kubeconfig {
 
 impl std::fmt::Display for Kubeconfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { cluster, server, authority: ca_data, user, credentials } = self;
-        let ca_data = base64::engine::general_purpose::STANDARD.encode(ca_data);
+        let Self { cluster, server, ca_pem, user, credentials } = self;
+        let ca_pem = base64::engine::general_purpose::STANDARD.encode(ca_pem);
         writeln!(f, "apiVersion: v1\nkind: Config\nclusters:\n- name: {cluster}\n  cluster:")?;
-        writeln!(f, "    server: {server}\n    certificate-authority-data: {ca_data}")?;
+        writeln!(f, "    server: {server}\n    certificate-authority-data: {ca_pem}")?;
         writeln!(f, "users:\n- name: {user}\n  user:")?;
         match credentials {
             Credentials::Token(token) => writeln!(f, "    token: {token}")?,
@@ -87,7 +87,7 @@ mod tests {
         let config = Kubeconfig {
             cluster: "c".to_owned(),
             server: "https://s".to_owned(),
-            authority: String::new(),
+            ca_pem: String::new(),
             user: "u".to_owned(),
             credentials: Credentials::Token("hidden".to_owned()),
         };

@@ -59,7 +59,7 @@ impl Pki {
     /// # Errors
     /// A file cannot be read or written, or a name cannot be certified.
     pub fn issue(&self, identity: &Identity) -> Result<Pair, Error> {
-        self.ca(identity.authority).issue(&self.dir, identity)?;
+        self.ca(identity.ca).issue(&self.dir, identity)?;
         Ok(Pair {
             cert: self.dir.join(format!("{}.crt", identity.file)),
             key: self.dir.join(format!("{}.key", identity.file)),
@@ -81,12 +81,6 @@ impl Pki {
     #[must_use]
     pub fn ca_file(&self, name: CaName) -> PathBuf {
         self.dir.join(format!("{}.crt", name.file()))
-    }
-
-    /// The path of a CA's key.
-    #[must_use]
-    pub fn ca_key_file(&self, name: CaName) -> PathBuf {
-        self.dir.join(format!("{}.key", name.file()))
     }
 
     /// Private key that signs service account tokens, PKCS#8 of a P-256 key.

@@ -16,7 +16,6 @@
 //! Invariants: private keys are written with mode 0600, each file atomically; this crate makes no network calls.
 
 mod ca;
-mod compat;
 mod encryption;
 mod error;
 mod files;
@@ -28,7 +27,6 @@ mod layout;
 mod request;
 pub mod rotation;
 
-pub use crate::compat::root::*;
 pub use ca::Ca;
 pub use error::Error;
 pub use identity::{CaName, Identity, Usage};

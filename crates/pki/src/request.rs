@@ -58,9 +58,9 @@ pub struct SigningOptions {
     /// Whether to set the `digitalSignature` key usage.
     pub signs: bool,
     /// Whether to set the `keyEncipherment` key usage.
-    pub enciphers: bool,
+    pub key_encipherment: bool,
     /// The validity period, limited by the CA's.
-    pub lasts: Duration,
+    pub lifetime: Duration,
 }
 
 fn request_error(reason: impl Display) -> Error {
@@ -206,7 +206,7 @@ impl Ca {
         let ca_certificate = block.parse_x509().map_err(request_error)?;
         let now = OffsetDateTime::now_utc().truncate_to_second();
         let not_before = backdate(now);
-        let not_after = if options.lasts < SHORT_VALIDITY { now } else { not_before } + options.lasts;
+        let not_after = if options.lifetime < SHORT_VALIDITY { now } else { not_before } + options.lifetime;
         let not_after = not_after.min(ca_certificate.validity().not_after.to_datetime());
         if not_after <= now {
             return Err(request_error("the CA certificate has expired"));
@@ -310,7 +310,7 @@ fn add_extensions(
         })
     };
     // The key usage bits, up to the last one that is set.
-    let bits = match (options.signs, options.enciphers) {
+    let bits = match (options.signs, options.key_encipherment) {
         (false, false) => None,
         (true, false) => Some((0x80, 1)),
         (signs, true) => Some((if signs { 0xa0 } else { 0x20 }, 3)),
@@ -397,7 +397,7 @@ GQ==
         assert_eq!(request.names, names);
 
         let year = Duration::from_secs(365 * 24 * 3600);
-        let options = SigningOptions { usage: Usage::Client, signs: true, enciphers: true, lasts: year };
+        let options = SigningOptions { usage: Usage::Client, signs: true, key_encipherment: true, lifetime: year };
         let signed = ca.sign(&request, &options).unwrap();
         let (_, block) = x509_parser::pem::parse_x509_pem(signed.as_bytes()).unwrap();
         let certificate = block.parse_x509().unwrap();
@@ -424,7 +424,8 @@ GQ==
         let dir = tempfile::tempdir().unwrap();
         let ca = Ca::open(dir.path(), CaName::Cluster).unwrap();
         let request = Request::parse(REQUEST.as_bytes()).unwrap();
-        let options = |lasts| SigningOptions { usage: Usage::Server, signs: true, enciphers: false, lasts };
+        let options =
+            |lifetime| SigningOptions { usage: Usage::Server, signs: true, key_encipherment: false, lifetime };
         let not_after = |pem: &str| {
             let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
             block.parse_x509().unwrap().validity().not_after.timestamp()

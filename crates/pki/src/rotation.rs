@@ -22,7 +22,6 @@ pub const JOURNAL_FILE: &str = "pending.json";
 
 /// How far a rotation has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stage {
     /// There is one key of each kind.
     Settled,

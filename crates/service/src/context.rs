@@ -22,18 +22,18 @@ pub struct Context {
     /// The service's health checks.
     pub health: Health,
     /// The service's additional HTTP endpoints under `/debug/`.
-    pub pages: endpoints::DebugEndpoints,
+    pub debug_endpoints: endpoints::DebugEndpoints,
     /// The service's background tasks.
     pub tasks: Tasks,
 }
 
 impl Context {
-    /// A context outside of [`crate::run_main`], for tests that run a service in their own process.
+    /// A context outside of a [`Launcher`](crate::Launcher), for tests that run a service in their own process.
     #[must_use]
     pub fn new(name: &'static str, args: CommonArgs) -> Self {
         let shutdown = CancellationToken::new();
         let (health, tasks) = (Health::new(shutdown.clone()), Tasks::new(shutdown.clone()));
-        Self { name, args, health, pages: endpoints::DebugEndpoints::default(), tasks, shutdown }
+        Self { name, args, health, debug_endpoints: endpoints::DebugEndpoints::default(), tasks, shutdown }
     }
 
     /// Serves the endpoints of [`endpoints`] in the background, at `--health-bind-address` or else `address`, with TLS
@@ -53,7 +53,8 @@ impl Context {
         let listen_error = |source| Error::Listen { address: address.to_owned(), source };
         let listener = TcpListener::bind(address).await.map_err(listen_error)?;
         let local = listener.local_addr().map_err(listen_error)?;
-        let server = endpoints::serve(listener, tls, self.health.clone(), self.pages.clone(), self.shutdown.clone());
+        let server =
+            endpoints::serve(listener, tls, self.health.clone(), self.debug_endpoints.clone(), self.shutdown.clone());
         self.tasks.spawn("endpoints", OnPanic::Log, server);
         Ok(Some(local))
     }

@@ -27,8 +27,6 @@ use crate::health::Health;
 use crate::tls::CertificateDer;
 use crate::{KUBERNETES_VERSION, process};
 
-pub use crate::compat::endpoints::*;
-
 /// The maximum number of connections; beyond it, the oldest is closed.
 const MAX_CONNECTIONS: usize = 256;
 /// The maximum number of concurrent readers of metrics and spans, which are large. Health checks need no slot.

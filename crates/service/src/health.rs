@@ -102,7 +102,8 @@ impl Health {
     }
 
     /// Whether all checks of `/readyz` pass.
-    pub async fn ready(&self) -> bool {
+    #[cfg(test)]
+    async fn ready(&self) -> bool {
         self.respond("readyz", None, "").await.is_some_and(|response| response.status == 200)
     }
 

@@ -7,8 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
 
-pub use crate::compat::kubeconfig::*;
-
 /// A kubeconfig. Omitted fields are empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]

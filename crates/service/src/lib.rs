@@ -1,7 +1,7 @@
 //! The runtime that all services share.
 //!
 //! - [`parse`] reads flags and an optional configuration file; [`CommonArgs`] are the flags that all services share.
-//! - [`run_main`] sets up the runtime, TLS, telemetry, signal handling and graceful shutdown, and passes a [`Context`].
+//! - [`Launcher`] sets up the runtime, TLS, telemetry, signal handling and graceful shutdown, and passes a [`Context`].
 //! - [`tasks::Tasks`] runs named background tasks, each with a panic policy.
 //! - [`actor`] runs supervised actors.
 //! - [`Backoff`], [`rate_limit`] and [`cache`] are the retry delays, token buckets and LRU caches of all services.
@@ -23,7 +23,6 @@ pub mod actor;
 pub mod args;
 pub mod backoff;
 pub mod cache;
-mod compat;
 pub mod connect;
 mod context;
 pub mod endpoints;
@@ -44,14 +43,13 @@ mod stack;
 pub mod tasks;
 pub mod tls;
 
-pub use crate::compat::root::*;
 pub use args::{CommonArgs, parse};
 pub use backoff::Backoff;
 pub use context::Context;
 pub use error::Error;
 pub use flag_list::list_flags_if_requested;
 pub use host::{hostname, node_name, reachable_address};
-pub use run::{Launcher, report_startup_error, run_main};
+pub use run::{Launcher, report_startup_error};
 pub use serving::ServingArgs;
 pub use tokio_util::sync::CancellationToken;
 

@@ -14,15 +14,6 @@ use crate::{CommonArgs, Context, Error, stack};
 
 type Service<'a> = Box<dyn FnOnce(Context) -> LocalBoxFuture<'a, anyhow::Result<()>> + Send + 'a>;
 
-/// Runs a service as this process: see [`Launcher`].
-pub fn run_main<F, Fut>(name: &'static str, args: CommonArgs, service: F) -> ExitCode
-where
-    F: FnOnce(Context) -> Fut + Send,
-    Fut: Future<Output = anyhow::Result<()>>,
-{
-    Launcher::new(name, args).run(service)
-}
-
 /// Starts a service's process: its runtime, telemetry and signal handling.
 #[derive(Debug)]
 pub struct Launcher {

@@ -29,7 +29,6 @@ const WORKERS: usize = 16;
 
 /// What to simulate.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The number of Nodes to register, together with a default StorageClass.
     pub nodes: u8,

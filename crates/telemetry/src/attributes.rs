@@ -83,10 +83,6 @@ pub const RPC_STATUS: &str = "rpc.grpc.status_code";
 /// The kind of failure that ended a span: a status code or its name.
 pub const ERROR_TYPE: &str = "error.type";
 
-/// The attributes in [`STORED`] that describe a request or an object.
-pub const RECORDED: [&str; 11] =
-    [CAUSE, CONTAINER, HTTP_STATUS, IMAGE, NAMESPACE, NODE, OBJECT, READY, RESOURCE, REVISION, USER];
-
 /// The attributes that the recorder stores. Others, such as a client's address, are not for everyone who may read an
 /// object.
 pub const STORED: &[&str] = &[

@@ -12,8 +12,6 @@ use tracing::Instrument as _;
 use crate::attributes::{ERROR_TYPE, HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS, URL_PATH};
 use crate::{Hop, Kind, Parent, SpanExt as _, TraceParent, current, span};
 
-pub use crate::compat::http::*;
-
 /// The header's name.
 pub const TRACEPARENT: &str = "traceparent";
 

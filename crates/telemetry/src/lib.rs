@@ -25,7 +25,6 @@ pub mod actor;
 pub mod attributes;
 mod cause;
 pub mod command;
-mod compat;
 pub mod detail;
 mod environment;
 mod export;

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 pub const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Action {
     Fail,
     Delay,
@@ -24,7 +23,6 @@ pub enum Action {
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Spec {
     pub action: Action,
     pub user: String,
@@ -48,7 +46,6 @@ pub struct Spec {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Status {
     pub matched: u64,
     pub injected: u64,
@@ -59,7 +56,6 @@ pub struct Status {
 /// A request, as Faults match and record it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Request {
     #[serde(skip)]
     pub user: String,

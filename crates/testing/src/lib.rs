@@ -37,7 +37,6 @@ pub const FORK_FILE: &str = "fork.json";
 /// The status of a ClockAdvance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub struct ClockStatus {
     pub offset_millis: u64,
@@ -67,7 +66,6 @@ impl ClockStatus {
 
 /// An entry of a ClockAdvance's `status.timers`: a controller will act on an object at this time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Timer {
     pub controller: String,
@@ -75,18 +73,9 @@ pub struct Timer {
     pub due: Timestamp,
 }
 
-impl Timer {
-    /// `object` is `NAMESPACE/NAME`, or a name alone.
-    #[must_use]
-    pub fn new(controller: &str, object: &str, due: Timestamp) -> Self {
-        Self { controller: controller.to_owned(), object: object.to_owned(), due }
-    }
-}
-
 /// What a fork starts from.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Fork {
     /// Describes the source, such as `the checkpoint base`.
     pub source: String,

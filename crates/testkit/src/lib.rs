@@ -10,11 +10,10 @@
 //! - [`netns`]: network namespaces that simulate nodes, Pods and external hosts.
 //! - [`poll`]: waits for a condition with a deadline. Nothing here sleeps instead of polling.
 //! - [`ports`]: reserves ports for processes before they start.
-//! - [`released`]: compares an interface with the list that releases have recorded.
+//! - [`released`]: compares an interface with the list that the last release has recorded.
 
 mod cluster;
 mod collector;
-mod compat;
 mod golden;
 mod installed;
 pub mod kubectl;
@@ -24,7 +23,6 @@ pub mod poll;
 pub mod ports;
 pub mod released;
 
-pub use crate::compat::root::*;
 pub use cluster::{Cluster, Options, trireme_binary};
 pub use collector::{Collector, Span};
 pub use golden::golden;

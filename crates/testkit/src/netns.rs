@@ -15,8 +15,6 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::poll::TIMEOUT;
 
-pub use crate::compat::netns::*;
-
 /// Moves the current thread into the namespace with this [path](Namespace::path). An actor's factory calls this to move
 /// the thread that its actor runs on.
 ///
@@ -30,7 +28,6 @@ pub fn enter(path: &str) {
 
 /// Lets one test run in either IP family: it names IPv4 addresses, and this maps them to the family's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Family {
     /// Addresses stay as they are.
     Ipv4,
@@ -173,16 +170,8 @@ impl Namespace {
     ///
     /// # Errors
     /// The connection or the read failed.
-    pub fn fetch(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-        self.fetch_ip(address.into(), port)
-    }
-
-    /// [`Self::fetch`] for either family.
-    ///
-    /// # Errors
-    /// The connection or the read failed.
-    pub fn fetch_ip(&self, address: IpAddr, port: u16) -> std::io::Result<String> {
-        self.run(move || fetch_ip(address, port))
+    pub fn fetch(&self, address: IpAddr, port: u16) -> std::io::Result<String> {
+        self.run(move || fetch(address, port))
     }
 
     /// Whether packets to an address are silently dropped: nothing has come back by the time `witness`, which is
@@ -190,20 +179,7 @@ impl Namespace {
     ///
     /// # Errors
     /// The witness cannot be reached.
-    pub fn is_blackholed(
-        &self,
-        address: Ipv4Addr,
-        port: u16,
-        (witness, witness_port): (Ipv4Addr, u16),
-    ) -> std::io::Result<bool> {
-        self.is_ip_blackholed(address.into(), port, (witness.into(), witness_port))
-    }
-
-    /// [`Self::is_blackholed`] for either family.
-    ///
-    /// # Errors
-    /// The witness cannot be reached.
-    pub fn is_ip_blackholed(&self, address: IpAddr, port: u16, witness: (IpAddr, u16)) -> std::io::Result<bool> {
+    pub fn is_blackholed(&self, address: IpAddr, port: u16, witness: (IpAddr, u16)) -> std::io::Result<bool> {
         self.block_on(move || async move {
             let mut connecting = pin!(tokio::net::TcpStream::connect((address, port)));
             let mut pending = false;
@@ -252,15 +228,7 @@ impl Drop for Namespace {
 ///
 /// # Errors
 /// The connection or the read failed.
-pub fn fetch(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-    fetch_ip(address.into(), port)
-}
-
-/// [`fetch`] for either family.
-///
-/// # Errors
-/// The connection or the read failed.
-pub fn fetch_ip(address: IpAddr, port: u16) -> std::io::Result<String> {
+pub fn fetch(address: IpAddr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut response = String::new();

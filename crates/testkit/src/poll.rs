@@ -6,8 +6,6 @@ use anyhow::bail;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 
-pub use crate::compat::poll::*;
-
 /// The timeout for waits whose duration a test does not measure. It is generous, to allow for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 

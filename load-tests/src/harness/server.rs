@@ -126,7 +126,7 @@ impl Server {
         let kubeconfig = Kubeconfig {
             cluster: "benchmark".to_owned(),
             server: url(self.api_port),
-            authority: pki.ca(CaName::Cluster).certificate().to_owned(),
+            ca_pem: pki.ca(CaName::Cluster).certificate().to_owned(),
             user: identity.common_name.clone(),
             credentials: Credentials::Certificate { cert, key },
         };

@@ -54,7 +54,7 @@ impl WorkerTemplate {
             .args(retained)
             .arg(format!("--resources-endpoint=https://127.0.0.1:{port}"))
             .arg(format!("--health-bind-address=127.0.0.1:{}", trireme_testkit::ports::reserve()?))
-            .arg(format!("--claim-duration={}s", LEASE_DURATION.as_secs()))
+            .arg(format!("--lease-duration={}s", LEASE_DURATION.as_secs()))
             .args(["--secure-port=0", "--concurrent-syncs=1"])
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -23,7 +23,8 @@ pub(crate) fn keep_requested(plan: &Plan, tasks: &Tasks) -> anyhow::Result<()> {
     for requested in &plan.requested {
         let client = Client::new(Config::from_kubeconfig(&requested.kubeconfig, None)?)?;
         let certificate = Certificate { identity: requested.identity.clone(), file: requested.file.clone() };
-        tasks.spawn_until_shutdown("certificate renewal", OnPanic::Log, certificate.keep_renewed(client));
+        let renewal = async move { certificate.keep_renewed(&client, || {}).await };
+        tasks.spawn_until_shutdown("certificate renewal", OnPanic::Log, renewal);
     }
     Ok(())
 }
@@ -90,7 +91,7 @@ mod tests {
     use trireme_cluster::{ControlPlane, Machine, Process, ReadinessCheck, Role, Spec};
 
     use super::*;
-    use crate::POLL_INTERVAL;
+    use trireme_machine::process::POLL_INTERVAL;
 
     #[test]
     fn a_certificate_from_the_future_is_replaced_at_the_next_check_of_the_clock() {

@@ -36,22 +36,3 @@ mod upkeep;
 mod watch;
 
 pub use run::{Exit, run};
-pub use trireme_machine::{
-    host::virtual_addresses::{check_addresses, release_addresses, release_previous_addresses},
-    process::{AGENT as NAME, POLL_INTERVAL, ProcessStatus, Processes, Status},
-};
-
-/// The variables that a command passes on to the processes that it plans.
-pub mod environment {
-    pub use trireme_machine::process::environment::capture;
-}
-
-/// Identifies and signals a process.
-pub mod pid {
-    pub use trireme_machine::process::pid::{is_running, send};
-}
-
-/// Readiness checks.
-pub mod probe {
-    pub use trireme_machine::process::probe::{CHECK_TIMEOUT, check, connect_cri, connect_tls, send};
-}

@@ -10,6 +10,7 @@ use tokio::{
     sync::watch,
 };
 use trireme_cluster::{AgentSettings, Process, ReadinessCheck};
+use trireme_machine::process::AGENT;
 use trireme_machine::{
     host::virtual_addresses,
     process::{
@@ -27,7 +28,7 @@ use trireme_service::{
 };
 
 use crate::{
-    NAME, actors, backups, certificates, failover, logs,
+    actors, backups, certificates, failover, logs,
     operations::Operations,
     peers::{self, Meetings},
     supervisor::{Outcome, Reconcile, Supervisor},
@@ -42,7 +43,6 @@ const OWN_BINARY: &str = "/proc/self/exe";
 
 /// Why the agent returned. In every case the processes are still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Exit {
     /// It received SIGTERM or SIGINT, or met a newer generation of the cluster.
     Terminated,
@@ -66,7 +66,7 @@ pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Res
     let version = FileId::of(&processes.plan_file()).ok();
     let submission = processes.submission()?.context("there is nothing to run; start the cluster with `trireme up`")?;
     trireme_lifecycle::supervision::become_agent();
-    let mut args = Defaults::try_parse_from([NAME])?.common;
+    let mut args = Defaults::try_parse_from([AGENT])?.common;
     args.otlp_endpoint = submission.plan.agent.otlp.clone().or(args.otlp_endpoint);
     args.worker_threads = 1;
     let settings = submission.plan.agent.clone();
@@ -74,7 +74,7 @@ pub fn run(processes: &Processes, on_start: impl FnOnce() + Send) -> anyhow::Res
     let mut exit = None;
     let slot = &mut exit;
     // A failure is logged, and leaves `exit` empty.
-    let _code = Launcher::new(NAME, args).run(move |context| async move {
+    let _code = Launcher::new(AGENT, args).run(move |context| async move {
         *slot = Some(serve(plan, &context, on_start).await?);
         Ok(())
     });
@@ -221,7 +221,7 @@ impl<'a> Reporter<'a> {
         }
         let ready = settings.readiness().context("the plan lacks the agent's address")?;
         let own = Handle::of(std::process::id().cast_signed()).context("/proc does not show this process")?;
-        let process = Process::new(NAME, &settings.binary, &[], ready);
+        let process = Process::new(AGENT, &settings.binary, &[], ready);
         if let Err(error) = processes.record(&process, own, FileId::of(Path::new(OWN_BINARY)).ok()) {
             tracing::warn!("failed to write the pid file: {error:#}");
         }

@@ -308,7 +308,7 @@ impl Config {
     /// The process's common flags, with the shutdown timeout extended by the time that the server keeps serving after a
     /// signal.
     #[must_use]
-    pub fn process_args(&self) -> CommonArgs {
+    pub(crate) fn process_args(&self) -> CommonArgs {
         let shutdown_timeout = self.common.shutdown_timeout.saturating_add(self.shutdown_period());
         CommonArgs { shutdown_timeout, ..self.common.clone() }
     }

@@ -16,5 +16,5 @@ pub fn main() -> ExitCode {
     let arguments = trireme_service::args::with_config(std::env::args_os().collect()).unwrap_or_default();
     let is_set = |flag| arguments.iter().any(|argument| argument.to_string_lossy().starts_with(flag));
     config.may_move_resources_port = is_set("--secure-port") && !is_set("--resources-port");
-    Launcher::new("apiserver", config.process_args()).run(|context| crate::run(config, context))
+    Launcher::new("apiserver", config.process_args()).run(|context| crate::server::run(config, context))
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use trireme_machinery::status::{Reason, Status};
+use trireme_machinery::status::{Reason, Status, Termination};
 
 /// etcd's error message, which Kubernetes passes on, for an object that is too large to store.
 pub(crate) const TOO_LARGE: &str = "etcdserver: request is too large";
@@ -160,6 +160,13 @@ impl Error {
 /// The Status for a request that timed out.
 pub(crate) fn timed_out() -> Status {
     Status::timeout("request did not complete within requested timeout - context deadline exceeded", 0)
+        .terminated_by(Termination::Deadline)
+}
+
+/// The error for a request whose handler has panicked.
+pub(crate) fn panicked() -> Status {
+    Status::internal("This request caused apiserver to panic. Look in the logs for details.")
+        .terminated_by(Termination::Panic)
 }
 
 impl From<Error> for Status {

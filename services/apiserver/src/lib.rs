@@ -50,7 +50,6 @@ mod assembly;
 mod auth;
 mod cache;
 mod checks;
-mod compat;
 mod config;
 mod controllers;
 mod conversion;
@@ -61,6 +60,7 @@ mod entry;
 mod error;
 mod flowcontrol;
 mod fork;
+pub mod fuzz;
 mod grpc;
 mod handshake;
 mod input;
@@ -81,9 +81,3 @@ mod webhooks;
 
 pub use config::Config;
 pub use entry::main;
-pub use server::run;
-
-// The input types for fuzzing.
-pub use input::decode::body as decode_body;
-pub use pipeline::apply_patch;
-pub use types::{Context, Request, RequestInfo, UserInfo};

@@ -35,7 +35,7 @@ use crate::{assembly, checks, fork, grpc, outbound, rest};
 const BACKLOG: u32 = 4096;
 
 /// Runs the API server until shutdown is requested, and then for the delay that its flags specify.
-pub async fn run(mut config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
+pub(crate) async fn run(mut config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
     config.apply_cert_dir();
     config.validate()?;
     let (shutdown_requested, drain) = (service.shutdown.clone(), Drain::default());

@@ -71,7 +71,7 @@ fn serve(dir: &Path, front_proxy_ca: CaBundle) -> (u16, Vec<u8>, ServerHandle) {
     let pki = Pki::open(&dir.join("wardle")).unwrap();
     let identity = Identity {
         file: "wardle".into(),
-        authority: CaName::Cluster,
+        ca: CaName::Cluster,
         common_name: "wardle".into(),
         organization: None,
         addresses: vec!["api.a.svc".into()],

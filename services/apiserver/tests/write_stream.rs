@@ -28,10 +28,7 @@ impl Stream {
 
     /// The write's trace has its ID.
     fn send(&self, id: u64, request: Option<Request>) {
-        let mut write = Write::default();
-        write.id = id;
-        write.traceparent = format!("00-{id:032x}-{id:016x}-01");
-        write.request = request;
+        let write = Write { id, traceparent: format!("00-{id:032x}-{id:016x}-01"), request };
         self.writes.unbounded_send(write).unwrap();
     }
 

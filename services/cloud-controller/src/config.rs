@@ -16,7 +16,7 @@ use crate::address_pool::AddressPool;
 /// Provides load balancers for Services, and syncs Nodes with their cloud instances.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-cloud-controller", version)]
-pub(crate) struct Args {
+pub struct Args {
     #[command(flatten)]
     pub(crate) common: CommonArgs,
     #[command(flatten)]
@@ -65,9 +65,6 @@ pub(crate) struct LocalArgs {
     /// Socket of the agent that starts and deletes nodes; without it there are no NodePools
     #[arg(long, value_name = "FILE", requires = "instances_dir")]
     pub(crate) agent_socket: Option<PathBuf>,
-    /// Deprecated: binary, then each argument, of a command to run in place of each call to --agent-socket
-    #[arg(long, value_name = "WORD", requires = "instances_dir", conflicts_with = "agent_socket")]
-    pub(crate) agent_command: Vec<String>,
     /// How long an instance's file must be missing before the instance counts as removed
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) instance_removal_delay: Duration,

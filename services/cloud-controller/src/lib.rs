@@ -21,12 +21,7 @@ mod objects;
 mod provider;
 mod run;
 
-/// The files that list the instances of the local provider.
-pub mod inventory {
-    pub(crate) use trireme_machine::inventory::read;
-    pub use trireme_machine::inventory::{Entry, deregister, register};
-}
-
+pub use config::Args;
 pub use run::main;
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ pub(crate) trait Machines: Send + Sync {
     async fn delete(&self, name: &str) -> anyhow::Result<()>;
 }
 
-#[derive(Debug, serde::Serialize)]
+#[derive(Debug)]
 pub(crate) struct InstanceRequest {
     pub(crate) name: String,
     /// What it offers to Pods.

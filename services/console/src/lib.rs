@@ -29,5 +29,5 @@ mod server;
 mod sessions;
 mod streams;
 
-pub use run::main;
+pub use run::{Args, main};
 pub use server::Console;

@@ -20,7 +20,7 @@ const HEALTH_ADDRESS: &str = "127.0.0.1:10267";
 /// Serves the web console. Sign in with `trireme console`.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-console", version)]
-struct Args {
+pub struct Args {
     #[command(flatten)]
     common: CommonArgs,
     /// Address for browsers, over HTTP, and for `trireme console`, over TLS

@@ -1,6 +1,7 @@
 //! Flags: kube-controller-manager's names and defaults, and a few Trireme-specific ones.
 
 use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,130 +10,144 @@ use trireme_client::ClientArgs;
 use trireme_service::args::parse_duration;
 use trireme_service::{CommonArgs, ServingArgs};
 
+use crate::nodes::ipam::MaskSizes;
+
 /// The controller manager of a Trireme cluster.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "trireme-controllers", version)]
 pub struct Config {
     /// Shared flags.
     #[command(flatten)]
-    pub common: CommonArgs,
+    pub(crate) common: CommonArgs,
     /// API server connection flags.
     #[command(flatten)]
-    pub client: ClientArgs,
+    pub(crate) client: ClientArgs,
     /// Controllers to run: `*` enables the default ones (all but `bootstrap-signer` and `token-cleaner`), `name`
     /// enables one, and `-name` disables one.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
-    pub controllers: Vec<String>,
+    pub(crate) controllers: Vec<String>,
     /// Address, certificate and authentication of the health and metrics endpoints.
     #[command(flatten)]
-    pub serving: ServingArgs,
+    pub(crate) serving: ServingArgs,
     /// Port for the health and metrics endpoints; 0 disables them.
     #[arg(long, value_name = "PORT", default_value_t = 10257)]
-    pub secure_port: u16,
+    pub(crate) secure_port: u16,
     /// CIDR range for Pods, or one of each family (comma-separated), from which each node's range is allocated.
     #[arg(long, value_name = "CIDR")]
-    pub cluster_cidr: Option<String>,
+    pub(crate) cluster_cidr: Option<String>,
     /// Allocate a Pod CIDR to each node from --cluster-cidr.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = false, action = ArgAction::Set)]
-    pub allocate_node_cidrs: bool,
+    pub(crate) allocate_node_cidrs: bool,
     /// Mask size of each node's Pod CIDR.
     #[arg(long, value_name = "BITS", default_value_t = 24)]
-    pub node_cidr_mask_size: u8,
+    pub(crate) node_cidr_mask_size: u8,
     /// How long a node may go without a heartbeat before it is marked not ready.
     #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = parse_duration)]
-    pub node_monitor_grace_period: Duration,
+    pub(crate) node_monitor_grace_period: Duration,
     /// Interval between node health checks.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
-    pub node_monitor_period: Duration,
+    pub(crate) node_monitor_period: Duration,
     /// How long a new node may take to send its first heartbeat.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
-    pub node_startup_grace_period: Duration,
+    pub(crate) node_startup_grace_period: Duration,
     /// Nodes per second whose Pods are evicted in a healthy zone.
     #[arg(long, value_name = "RATE", default_value_t = 0.1)]
-    pub node_eviction_rate: f64,
+    pub(crate) node_eviction_rate: f64,
     /// Nodes per second whose Pods are evicted in a large, unhealthy zone.
     #[arg(long, value_name = "RATE", default_value_t = 0.01)]
-    pub secondary_node_eviction_rate: f64,
+    pub(crate) secondary_node_eviction_rate: f64,
     /// Number of nodes above which a zone counts as large.
     #[arg(long, value_name = "N", default_value_t = 50)]
-    pub large_cluster_size_threshold: usize,
+    pub(crate) large_cluster_size_threshold: usize,
     /// Fraction of not-ready nodes at which a zone is unhealthy.
     #[arg(long, value_name = "RATIO", default_value_t = 0.55)]
-    pub unhealthy_zone_threshold: f64,
+    pub(crate) unhealthy_zone_threshold: f64,
     /// Number of terminated Pods to retain; 0 or less retains all.
     #[arg(long, value_name = "N", default_value_t = 12500, allow_hyphen_values = true)]
-    pub terminated_pod_gc_threshold: i64,
+    pub(crate) terminated_pod_gc_threshold: i64,
     /// CA bundle to publish in every namespace.
     #[arg(long, value_name = "FILE")]
-    pub root_ca_file: Option<PathBuf>,
+    pub(crate) root_ca_file: Option<PathBuf>,
     /// Certificate of the CA that signs approved CertificateSigningRequests. If unset or empty, no requests are
     /// signed.
     #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file", value_parser = path_or_empty)]
-    pub cluster_signing_cert_file: Option<PathBuf>,
+    pub(crate) cluster_signing_cert_file: Option<PathBuf>,
     /// Private key of the signing CA: PKCS#1, SEC 1 or PKCS#8.
     #[arg(long, value_name = "FILE", requires = "cluster_signing_cert_file", value_parser = path_or_empty)]
-    pub cluster_signing_key_file: Option<PathBuf>,
+    pub(crate) cluster_signing_key_file: Option<PathBuf>,
     /// Maximum validity of signed certificates.
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = parse_duration)]
-    pub cluster_signing_duration: Duration,
+    pub(crate) cluster_signing_duration: Duration,
     /// Private key (P-256 or RSA) that signs the tokens of service account token Secrets. If unset or empty, such
     /// Secrets are not populated.
     #[arg(long, value_name = "FILE", value_parser = path_or_empty)]
-    pub service_account_private_key_file: Option<PathBuf>,
+    pub(crate) service_account_private_key_file: Option<PathBuf>,
     /// CIDR range for Services. Accepted for compatibility and ignored.
     #[arg(long, value_name = "CIDR", hide = true)]
-    pub service_cluster_ip_range: Option<String>,
+    pub(crate) service_cluster_ip_range: Option<String>,
     /// Name of the cluster. Accepted for compatibility and ignored.
     #[arg(long, value_name = "NAME", hide = true)]
-    pub cluster_name: Option<String>,
+    pub(crate) cluster_name: Option<String>,
     /// Minimum interval between full resyncs; each controller picks up to twice this value. 0 disables resyncs.
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = parse_duration)]
-    pub min_resync_period: Duration,
+    pub(crate) min_resync_period: Duration,
     /// Resync interval for terminating namespaces.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
-    pub namespace_sync_period: Duration,
+    pub(crate) namespace_sync_period: Duration,
     /// Interval between full recalculations of quota usage; 0 disables them.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
-    pub resource_quota_sync_period: Duration,
+    pub(crate) resource_quota_sync_period: Duration,
     /// The flags of the HorizontalPodAutoscaler controller.
     #[command(flatten)]
-    pub autoscaler: crate::autoscaler::Config,
+    pub(crate) autoscaler: crate::autoscaler::Config,
     /// Number of concurrent reconciles per controller.
     #[arg(long, value_name = "N", default_value_t = 5)]
-    pub concurrent_syncs: usize,
+    pub(crate) concurrent_syncs: usize,
     /// Maximum number of endpoints per EndpointSlice.
     #[arg(long, value_name = "N", default_value_t = 100)]
-    pub max_endpoints_per_slice: usize,
+    pub(crate) max_endpoints_per_slice: usize,
     /// Run each controller as its own service account in kube-system, with upstream's roles.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = true, action = ArgAction::Set)]
-    pub use_service_account_credentials: bool,
+    pub(crate) use_service_account_credentials: bool,
     /// Reconcile only while holding a shard or leader lease. If false, this must be the only worker.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = true, action = ArgAction::Set)]
-    pub leader_elect: bool,
+    pub(crate) leader_elect: bool,
     /// Name of the Leases in kube-system. Workers with the same name share the work.
     #[arg(long, value_name = "NAME", default_value = "trireme-controllers")]
-    pub leader_elect_resource_name: String,
+    pub(crate) leader_elect_resource_name: String,
     /// Elect one active worker, as kube-controller-manager does, instead of sharding the work.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
         default_value_t = false, action = ArgAction::Set)]
-    pub leader_elect_single: bool,
+    pub(crate) leader_elect_single: bool,
     /// Number of shards that namespaces are divided into. The first worker of a cluster sets it for all.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=4096))]
-    pub shards: u32,
+    pub(crate) shards: u32,
     /// Minimum number of objects at which a shard that far exceeds one worker's share is split among all workers; 0
     /// disables splits.
     #[arg(long, value_name = "N", default_value_t = 200)]
-    pub shard_split_threshold: u64,
+    pub(crate) shard_split_threshold: u64,
     /// How long a worker may go without renewing before it loses its shard lease.
-    #[arg(long = "lease-duration", visible_alias = "claim-duration", value_name = "DURATION", default_value = "10s",
+    #[arg(long, value_name = "DURATION", default_value = "10s",
         value_parser = parse_duration)]
-    pub claim_duration: Duration,
+    pub(crate) lease_duration: Duration,
     /// Maximum age of a change whose trace a reconcile continues; older changes start a new trace.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
-    pub trace_window: Duration,
+    pub(crate) trace_window: Duration,
+    #[command(flatten)]
+    pub(crate) mask_sizes: MaskSizes,
+    /// Address at which Pods can scrape the metrics while a monitoring Service selects this component; 0.0.0.0 uses the
+    /// source address of the default route. Without it, such a Service does not find this instance.
+    #[arg(long, value_name = "IP")]
+    pub(crate) metrics_advertise_address: Option<IpAddr>,
+    /// Plain HTTP metrics listeners of this host's store members, to publish at --metrics-advertise-address.
+    #[arg(long, value_name = "IP:PORT,…", value_delimiter = ',', requires = "metrics_advertise_address")]
+    pub(crate) store_metrics_addresses: Vec<SocketAddr>,
+    /// Carry out the advances of the API server's --enable-test-clock. This must be the only worker, and an administrator.
+    #[arg(long)]
+    pub(crate) enable_test_clock: bool,
 }
 
 /// Controllers that run only if `--controllers` names them.
@@ -188,7 +203,7 @@ impl Config {
 
     /// Whether the named controller is enabled.
     #[must_use]
-    pub fn enabled(&self, name: &str) -> bool {
+    pub(crate) fn enabled(&self, name: &str) -> bool {
         let matches = |entry: &str| crate::catalog::resolve(entry) == Some(name);
         if self.controllers.iter().filter_map(|entry| entry.strip_prefix('-')).any(matches) {
             return false;

@@ -52,7 +52,7 @@ impl Leases {
         let start = |settings: Settings| {
             let settings =
                 if config.leader_elect_single { settings.exclusive() } else { settings.controller_set(&controllers) };
-            ShardLease::start(client, settings.duration(config.claim_duration), tasks)
+            ShardLease::start(client, settings.duration(config.lease_duration), tasks)
         };
         let shards = start(Settings::sharded(name, config.shards, &host).split_threshold(config.shard_split_threshold));
         let leader = start(Settings::single(format!("{name}-leader"), &host));

@@ -60,7 +60,7 @@ use anyhow::Context as _;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::ReplicationController;
 use trireme_client::{Client, Clock, Config as ClientConfig, Controller, Reconciler, Tasks, delegation};
-use trireme_monitoring::Publisher;
+use trireme_monitoring::{Component, Publisher};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
@@ -69,7 +69,6 @@ use certificates::signer::SigningConfig;
 use cluster::Cluster;
 pub use config::Config;
 pub use entry::main;
-use nodes::ipam::MaskSizes;
 
 /// The first token of the user agent, which becomes the field manager of all writes.
 const COMPONENT: &str = "kube-controller-manager";
@@ -78,17 +77,7 @@ const COMPONENT: &str = "kube-controller-manager";
 ///
 /// # Errors
 /// The flags contradict each other, a file cannot be read, or the port is in use.
-pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
-    run_with(config, MaskSizes::default(), context, Vec::new(), false).await
-}
-
-async fn run_with(
-    config: Config,
-    mask_sizes: MaskSizes,
-    context: Context,
-    publishers: Vec<Publisher>,
-    has_test_clock: bool,
-) -> anyhow::Result<()> {
+async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     if let Some(warning) = config.warning() {
         tracing::warn!("{warning}");
     }
@@ -104,24 +93,24 @@ async fn run_with(
     client.report_actors(&tasks);
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
-    publishers.into_iter().for_each(|publisher| publisher.start(&context, &client));
+    publish_metrics(&config, &context, &client);
 
     let leases = config.leader_elect.then(|| leases::Leases::start(&client, &config, &tasks)).transpose()?;
-    let workers = config.concurrent_syncs;
+    let has_test_clock = config.enable_test_clock;
     let accounts = config.use_service_account_credentials.then(|| client.service_accounts()).transpose()?;
     let mut cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
     if has_test_clock {
         cluster.clock = Clock::adjustable();
     }
     if let Some(leases) = leases {
-        leases.serve_debug_endpoint(&context.pages);
+        leases.serve_debug_endpoint(&context.debug_endpoints);
         let (for_total, for_weights) = (cluster.clone(), cluster.clone());
         tasks.spawn(
             "weigh",
             leases.report_weights(move || for_total.total_objects(), move || for_weights.objects_per_shard()),
         );
     }
-    for (name, controller) in build_controllers(&cluster, workers, mask_sizes)? {
+    for (name, controller) in build_controllers(&cluster)? {
         tasks.spawn(name, controller);
     }
     if has_test_clock {
@@ -134,16 +123,24 @@ async fn run_with(
     Ok(())
 }
 
+/// Offers the metrics of this worker, and of its host's store members, to a monitoring Service.
+fn publish_metrics(config: &Config, context: &Context, client: &Client) {
+    let Some(address) = config.metrics_advertise_address else { return };
+    Publisher::new(Component::CONTROLLERS, address).start(context, client);
+
+    // The store has no credentials with which to authorize requests or to advertise itself.
+    for member in &config.store_metrics_addresses {
+        Publisher::new(Component::STORE, address).forward_to(*member).start(context, client);
+    }
+}
+
 type BuildFn<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
 type ControllerFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The enabled controllers, ready to run.
-fn build_controllers(
-    cluster: &Cluster,
-    workers: usize,
-    mask_sizes: MaskSizes,
-) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
+fn build_controllers(cluster: &Cluster) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
     let config = cluster.config.clone();
+    let workers = config.concurrent_syncs;
     let mut controllers: Vec<(&'static str, ControllerFuture)> = Vec::new();
     let mut add = |name: &'static str, account: &str, workers: usize, build: BuildFn<'_>| {
         debug_assert_eq!(catalog::resolve(name), Some(name));
@@ -212,7 +209,7 @@ fn build_controllers(
     add("podcertificaterequest-cleaner", account, 1, &certificates::pod_cleaner::controller);
     if config.allocate_node_cidrs {
         let cidr = config.cluster_cidr.as_deref().context("--allocate-node-cidrs needs --cluster-cidr")?;
-        let ranges = mask_sizes.divide(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
+        let ranges = config.mask_sizes.divide(cidr, config.node_cidr_mask_size).map_err(anyhow::Error::msg)?;
         add("nodeipam", "node-controller", workers, &move |cluster| nodes::ipam::controller(cluster, ranges.clone()));
     }
     let read =

@@ -144,7 +144,7 @@ impl Stepper {
         let all = clock.timers(MAX_TIMERS_PER_CONTROLLER).await;
         let mut timers = Vec::from_iter(all.into_iter().map(|timer| {
             let due = clock.now().saturating_add(timer.due - clock.monotonic()).unwrap_or(jiff::Timestamp::MAX);
-            Timer::new(timer.controller, &timer.key.to_string(), due)
+            Timer { controller: timer.controller.to_owned(), object: timer.key.to_string(), due }
         }));
         timers.sort_by_key(|timer| timer.due);
         timers

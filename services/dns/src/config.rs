@@ -76,17 +76,11 @@ fn parse_upstream(text: &str) -> Result<SocketAddr, String> {
 }
 
 impl Args {
-    /// The flags common to all services.
-    #[must_use]
-    pub fn common(&self) -> &CommonArgs {
-        &self.common
-    }
-
     /// This instance's name in lower case: `--hostname-override`, or else the hostname.
     ///
     /// # Errors
     /// Neither is available.
-    pub fn host(&self) -> Result<String, Error> {
+    pub(crate) fn host(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 
@@ -94,7 +88,7 @@ impl Args {
     ///
     /// # Errors
     /// The domain is invalid.
-    pub fn zone(&self) -> Result<Options, Error> {
+    pub(crate) fn zone(&self) -> Result<Options, Error> {
         let invalid = |reason: String| {
             let value = self.cluster_domain.clone();
             Error::Flag { flag: "cluster-domain", value, reason }

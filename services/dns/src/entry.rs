@@ -16,6 +16,6 @@ pub fn main() -> ExitCode {
         Ok(host) => host,
         Err(error) => return report_startup_error("dns", &error.into()),
     };
-    let launcher = Launcher::new("dns", args.common().clone()).instance(host);
-    launcher.run(|context| crate::run(args, context))
+    let launcher = Launcher::new("dns", args.common.clone()).instance(host);
+    launcher.run(|context| crate::run::run(args, context))
 }

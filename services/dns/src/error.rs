@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 /// An error of the cluster DNS.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// A flag's value is malformed.
     #[error("--{flag}={value}: {reason}")]
     Flag {
@@ -25,12 +25,12 @@ pub enum Error {
     },
     /// Cluster IP mismatch: the DNS Service's cluster IP is not the address that Pods query.
     #[error(
-        "the Service kube-system/kube-dns has the cluster IP {there}, but Pods are configured to use {wanted} (--cluster-dns): delete \
+        "the Service kube-system/kube-dns has the cluster IP {actual}, but Pods are configured to use {wanted} (--cluster-dns): delete \
          the Service, or specify its address"
     )]
-    Elsewhere {
+    ClusterIpMismatch {
         /// The Service's actual cluster IPs.
-        there: String,
+        actual: String,
         /// The expected cluster IP (`--cluster-dns`).
         wanted: IpAddr,
     },

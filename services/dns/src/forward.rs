@@ -19,7 +19,6 @@ use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::system_conf::parse_resolv_conf;
 use tokio::sync::Semaphore;
 
-pub use crate::compat::forward::*;
 use crate::hosts::Hosts;
 
 /// A Pod's resolver gives up after five seconds, so the next upstream must be tried before then.
@@ -35,7 +34,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source of the upstream resolvers.
 #[derive(Clone, Debug)]
-pub enum Upstreams {
+pub(crate) enum Upstreams {
     /// The name servers of this resolv.conf.
     File(PathBuf),
     /// An explicit list.
@@ -44,13 +43,13 @@ pub enum Upstreams {
 
 /// An upstream response.
 #[derive(Debug, Default, PartialEq)]
-pub struct Response {
+pub(crate) struct Response {
     /// The response code.
-    pub code: ResponseCode,
+    pub(crate) code: ResponseCode,
     /// The records.
-    pub records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// The authority section of a negative response.
-    pub authority: Vec<Record>,
+    pub(crate) authority: Vec<Record>,
 }
 
 impl Response {
@@ -61,7 +60,7 @@ impl Response {
 
 /// The client for the upstream resolvers.
 #[derive(Debug)]
-pub struct Forwarder {
+pub(crate) struct Forwarder {
     upstreams: Upstreams,
     /// This server's own addresses; forwarding to them would loop.
     own_addresses: Vec<SocketAddr>,
@@ -82,7 +81,7 @@ impl Forwarder {
     /// Forwards to these upstreams, except those in `own_addresses`. For a file, [`Self::watch_resolv_conf`] reads
     /// them.
     #[must_use]
-    pub fn new(upstreams: Upstreams, own_addresses: Vec<SocketAddr>) -> Self {
+    pub(crate) fn new(upstreams: Upstreams, own_addresses: Vec<SocketAddr>) -> Self {
         let forwarder = Self {
             upstreams,
             own_addresses,
@@ -106,7 +105,7 @@ impl Forwarder {
     }
 
     /// Reloads the resolv.conf when it changes, if one is configured.
-    pub async fn watch_resolv_conf(&self) {
+    pub(crate) async fn watch_resolv_conf(&self) {
         let Upstreams::File(path) = &self.upstreams else { return };
         let mut last_contents = None;
         loop {
@@ -146,7 +145,7 @@ impl Forwarder {
     }
 
     /// Forwards a query.
-    pub async fn lookup(&self, name: &Name, kind: RecordType) -> Response {
+    pub(crate) async fn lookup(&self, name: &Name, kind: RecordType) -> Response {
         let mut name = name.clone();
         name.set_fqdn(true);
         if let Some(response) = self.hosts.answer(&name, kind) {

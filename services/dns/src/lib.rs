@@ -12,21 +12,22 @@
 //! - Until the informers have synced, cluster names get SERVFAIL and not NXDOMAIN, so that clients retry.
 //! - An unknown name in the cluster's domain is never forwarded.
 
-mod compat;
 mod config;
 mod entry;
 mod error;
-pub mod forward;
+mod forward;
 mod hosts;
 mod peers;
-pub mod register;
+mod register;
 mod run;
-pub mod server;
-pub mod view;
+mod server;
+#[cfg(test)]
+mod tests;
+mod view;
 mod writer;
-pub mod zone;
+mod zone;
 
 pub use config::Args;
 pub use entry::main;
-pub use error::Error;
-pub use run::run;
+
+use error::Error;

@@ -18,14 +18,12 @@ use trireme_service::health::Flag;
 use crate::Error;
 use crate::view::{ClusterState, SERVICE_NAME};
 
-pub use crate::compat::register::*;
-
 /// The Service's namespace.
 pub(crate) const NAMESPACE: &str = "kube-system";
 /// The Service's conventional name.
 const NAME: &str = "kube-dns";
 /// The role in an instance's Lease.
-pub const ROLE: &str = "dns";
+pub(crate) const ROLE: &str = "dns";
 /// The label that marks a slice as managed by this server.
 pub(crate) const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
 /// The resync period.
@@ -35,19 +33,19 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An instance's serving address.
 #[derive(Clone, Debug)]
-pub struct Instance {
+pub(crate) struct Instance {
     /// Its name.
-    pub host: String,
+    pub(crate) host: String,
     /// Its address, as Pods reach it.
-    pub address: IpAddr,
+    pub(crate) address: IpAddr,
     /// Its port.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The Service's cluster IP.
-    pub cluster_ip: IpAddr,
+    pub(crate) cluster_ip: IpAddr,
 }
 
 /// Maintains the Service and this instance's slice.
-pub struct Registrar {
+pub(crate) struct Registrar {
     instance: Instance,
     cluster: ClusterState,
     services: Api<Service>,
@@ -59,7 +57,7 @@ pub struct Registrar {
 impl Registrar {
     /// Creates a registrar, without writing anything.
     #[must_use]
-    pub fn new(client: &Client, instance: Instance, cluster: ClusterState) -> Self {
+    pub(crate) fn new(client: &Client, instance: Instance, cluster: ClusterState) -> Self {
         Self {
             instance,
             cluster,
@@ -71,7 +69,7 @@ impl Registrar {
     }
 
     /// Reconciles forever. `registered` passes after the first success.
-    pub async fn run(&mut self, registered: &Flag) {
+    pub(crate) async fn run(&mut self, registered: &Flag) {
         let mut last_error = String::new();
         loop {
             match self.reconcile().await {
@@ -80,7 +78,7 @@ impl Registrar {
                     last_error.clear();
                 }
                 // The earlier registration remains valid, unless Pods query another address.
-                Err(error) if registered.get() && !matches!(error, Error::Elsewhere { .. }) => {
+                Err(error) if registered.get() && !matches!(error, Error::ClusterIpMismatch { .. }) => {
                     tracing::debug!(%error, "failed to reconcile the DNS endpoints")
                 }
                 Err(error) => {
@@ -100,7 +98,7 @@ impl Registrar {
     ///
     /// # Errors
     /// The API server rejected a request or is unavailable, or the Service's address is not the one that Pods query.
-    pub async fn reconcile(&mut self) -> Result<(), Error> {
+    pub(crate) async fn reconcile(&mut self) -> Result<(), Error> {
         context::untraced(async {
             let service = self.cluster.service(NAMESPACE, NAME);
             service.as_ref().map_or(Ok(()), |service| check_cluster_ip(service, self.instance.cluster_ip))?;
@@ -175,7 +173,7 @@ impl Registrar {
     ///
     /// # Errors
     /// The API server rejected the request or is unavailable.
-    pub async fn deregister(&self) -> Result<(), Error> {
+    pub(crate) async fn deregister(&self) -> Result<(), Error> {
         context::untraced(async {
             ignore_not_found(self.slices.delete(&slice_name(&self.instance.host), &DeleteParams::default()).await)?;
             let lease = format!("trireme-{ROLE}-{}", self.instance.host);
@@ -223,7 +221,7 @@ fn check_cluster_ip(service: &Service, expected: IpAddr) -> Result<(), Error> {
     if existing.iter().any(|address| address.parse::<IpAddr>() == Ok(expected)) {
         return Ok(());
     }
-    Err(Error::Elsewhere { there: existing.join(", "), wanted: expected })
+    Err(Error::ClusterIpMismatch { actual: existing.join(", "), wanted: expected })
 }
 
 /// The desired DNS Service.

@@ -29,7 +29,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// A flag is invalid, or an address is in use.
-pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let options = args.zone()?;
     let host = args.host()?;
     let client = Client::new(Config::from_args(&args.client, "kube-dns")?)?;

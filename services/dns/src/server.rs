@@ -20,8 +20,6 @@ use crate::Error;
 use crate::forward::Forwarder;
 use crate::zone::Zone;
 
-pub use crate::compat::server::*;
-
 /// The largest UDP response that crosses any network unfragmented, whatever size the client advertises.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 /// The idle timeout of a TCP client.
@@ -30,7 +28,7 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const TCP_RESPONSE_BUFFER: usize = 32;
 
 /// The DNS request handler.
-pub struct DnsHandler {
+pub(crate) struct DnsHandler {
     zone: Zone,
     forwarder: Arc<Forwarder>,
     /// Whether the informers have synced.
@@ -57,7 +55,11 @@ impl Reply {
 impl DnsHandler {
     /// Serves from the zone once `synced` returns true, and forwards names outside it.
     #[must_use]
-    pub fn new(zone: Zone, forwarder: Arc<Forwarder>, synced: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(
+        zone: Zone,
+        forwarder: Arc<Forwarder>,
+        synced: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
         Self { zone, forwarder, synced: Box::new(synced) }
     }
 
@@ -65,7 +67,7 @@ impl DnsHandler {
     ///
     /// # Errors
     /// The address is in use.
-    pub async fn listen(self, address: SocketAddr) -> Result<(Server<Self>, SocketAddr), Error> {
+    pub(crate) async fn listen(self, address: SocketAddr) -> Result<(Server<Self>, SocketAddr), Error> {
         let listen_error = |source| Error::Listen { address, source };
         let listener = TcpListener::bind(address).await.map_err(listen_error)?;
         let local = listener.local_addr().map_err(listen_error)?;

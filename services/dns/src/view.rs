@@ -7,13 +7,12 @@ use arc_swap::ArcSwap;
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+#[cfg(test)]
 use trireme_client::informer::IndexFn;
 use trireme_client::{Client, Informer, Store, Tasks, synced};
 
-pub use crate::compat::view::*;
-
 /// Label of an EndpointSlice that names its Service.
-pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The index of slices by `namespace/name` of their Service.
 const SERVICE_INDEX: &str = "service";
 /// The index of Services, slices and Pods by address.
@@ -26,7 +25,7 @@ pub(crate) type PublishedEndpoints = Arc<ArcSwap<EndpointTable>>;
 
 /// The cluster's objects. Reads never block, and keep working while the API server is unavailable.
 #[derive(Clone, Debug)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     services: Store<Service>,
     slices: Store<EndpointSlice>,
     namespaces: Store<Namespace>,
@@ -38,24 +37,24 @@ pub struct ClusterState {
 
 /// What a Service's names resolve to: its cluster IP, or one address of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub(crate) struct Target {
     /// The endpoint's label under the Service's name; `None` for the Service itself.
-    pub label: Option<String>,
+    pub(crate) label: Option<String>,
     /// Its address.
-    pub address: IpAddr,
+    pub(crate) address: IpAddr,
     /// Its ports.
-    pub ports: Arc<[Port]>,
+    pub(crate) ports: Arc<[Port]>,
 }
 
 /// A port of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Port {
+pub(crate) struct Port {
     /// The port's name; empty if it has none.
-    pub name: String,
+    pub(crate) name: String,
     /// `tcp`, `udp` or `sctp`.
-    pub protocol: String,
+    pub(crate) protocol: String,
     /// The port number.
-    pub number: u16,
+    pub(crate) number: u16,
 }
 
 impl Port {
@@ -70,21 +69,21 @@ impl Port {
 
 /// The informers that maintain a [`ClusterState`].
 #[derive(Clone, Debug)]
-pub struct Informers {
+pub(crate) struct Informers {
     /// All Services.
-    pub services: Informer<Service>,
+    pub(crate) services: Informer<Service>,
     /// All EndpointSlices.
-    pub slices: Informer<EndpointSlice>,
+    pub(crate) slices: Informer<EndpointSlice>,
     /// All Namespaces.
-    pub namespaces: Informer<Namespace>,
+    pub(crate) namespaces: Informer<Namespace>,
     /// All Pods, if they are watched.
-    pub pods: Option<Informer<Pod>>,
+    pub(crate) pods: Option<Informer<Pod>>,
 }
 
 impl Informers {
     /// Starts the informers.
     #[must_use]
-    pub fn start(client: &Client, with_pods: bool, tasks: &Tasks) -> Self {
+    pub(crate) fn start(client: &Client, with_pods: bool, tasks: &Tasks) -> Self {
         let pods = || {
             let strip = |pod: &mut Pod| (pod.spec, pod.metadata.annotations) = (None, None);
             Informer::builder(client).transform(strip).index(ADDRESS_INDEX, pod_addresses).start(tasks)
@@ -102,7 +101,7 @@ impl Informers {
 
     /// A view of their stores.
     #[must_use]
-    pub fn state(&self) -> ClusterState {
+    pub(crate) fn state(&self) -> ClusterState {
         ClusterState {
             services: self.services.store(),
             slices: self.slices.store(),
@@ -112,17 +111,8 @@ impl Informers {
         }
     }
 
-    /// Whether every informer has completed its initial list.
-    #[must_use]
-    pub fn have_synced(&self) -> bool {
-        self.services.has_synced()
-            && self.slices.has_synced()
-            && self.namespaces.has_synced()
-            && self.pods.as_ref().is_none_or(Informer::has_synced)
-    }
-
     /// Waits until every informer has completed its initial list.
-    pub async fn synced(&self) {
+    pub(crate) async fn synced(&self) {
         tokio::join!(self.services.synced(), self.slices.synced(), self.namespaces.synced());
         if let Some(pods) = &self.pods {
             pods.synced().await;
@@ -130,7 +120,7 @@ impl Informers {
     }
 
     /// Waits until everything written before this call is in the stores, and returns that synced revision.
-    pub async fn sync_to_latest(&self, client: &Client) -> i64 {
+    pub(crate) async fn sync_to_latest(&self, client: &Client) -> i64 {
         let pods = async {
             match &self.pods {
                 Some(pods) => synced::synced_revision(client, pods).await,
@@ -149,8 +139,14 @@ impl Informers {
 
 impl ClusterState {
     /// A static state with these objects, for tests.
+    #[cfg(test)]
     #[must_use]
-    pub fn of(services: Vec<Service>, slices: Vec<EndpointSlice>, namespaces: Vec<Namespace>, pods: Vec<Pod>) -> Self {
+    pub(crate) fn of(
+        services: Vec<Service>,
+        slices: Vec<EndpointSlice>,
+        namespaces: Vec<Namespace>,
+        pods: Vec<Pod>,
+    ) -> Self {
         Self {
             services: Store::of(vec![(ADDRESS_INDEX, index(cluster_addresses))], services),
             slices: Store::of(
@@ -170,13 +166,13 @@ impl ClusterState {
 
     /// Whether there is a namespace of this name.
     #[must_use]
-    pub fn has_namespace(&self, name: &str) -> bool {
+    pub(crate) fn has_namespace(&self, name: &str) -> bool {
         self.namespaces.find("", name).is_some()
     }
 
     /// Whether a Pod of the namespace has the address.
     #[must_use]
-    pub fn has_pod(&self, namespace: &str, address: IpAddr) -> bool {
+    pub(crate) fn has_pod(&self, namespace: &str, address: IpAddr) -> bool {
         let pods =
             self.pods.as_ref().map(|pods| pods.by_index(ADDRESS_INDEX, &address.to_string())).unwrap_or_default();
         pods.iter().any(|pod| pod.metadata.namespace.as_deref() == Some(namespace))
@@ -184,24 +180,18 @@ impl ClusterState {
 
     /// A Service.
     #[must_use]
-    pub fn service(&self, namespace: &str, name: &str) -> Option<Arc<Service>> {
+    pub(crate) fn service(&self, namespace: &str, name: &str) -> Option<Arc<Service>> {
         self.services.find(namespace, name)
     }
 
     /// A slice.
     #[must_use]
-    pub fn slice(&self, namespace: &str, name: &str) -> Option<Arc<EndpointSlice>> {
+    pub(crate) fn slice(&self, namespace: &str, name: &str) -> Option<Arc<EndpointSlice>> {
         self.slices.find(namespace, name)
     }
 
     /// The ready endpoints of a Service, one target per address.
-    #[must_use]
-    pub fn endpoints(&self, namespace: &str, service: &str) -> Vec<Target> {
-        self.shared_endpoints(namespace, service).to_vec()
-    }
-
-    /// Like [`Self::endpoints`], without copying them.
-    pub(crate) fn shared_endpoints(&self, namespace: &str, service: &str) -> Arc<[Target]> {
+    pub(crate) fn endpoints(&self, namespace: &str, service: &str) -> Arc<[Target]> {
         let service = format!("{namespace}/{service}");
         match &self.endpoints {
             Some(table) => table.load().get(&service).cloned().unwrap_or_default(),
@@ -211,14 +201,14 @@ impl ClusterState {
 
     /// The Service with this cluster IP: its namespace and name.
     #[must_use]
-    pub fn service_at(&self, address: IpAddr) -> Option<(String, String)> {
+    pub(crate) fn service_at(&self, address: IpAddr) -> Option<(String, String)> {
         let service = self.services.by_index(ADDRESS_INDEX, &address.to_string()).into_iter().next()?;
         Some((service.metadata.namespace.clone()?, service.metadata.name.clone()?))
     }
 
     /// The ready endpoints with this address: namespace, Service and label of each, those with a hostname first.
     #[must_use]
-    pub fn endpoints_at(&self, address: IpAddr) -> Vec<(String, String, String)> {
+    pub(crate) fn endpoints_at(&self, address: IpAddr) -> Vec<(String, String, String)> {
         let mut found = Vec::new();
         for slice in self.slices.by_index(ADDRESS_INDEX, &address.to_string()) {
             let (Some(namespace), Some(service)) = (&slice.metadata.namespace, service_name(&slice)) else { continue };
@@ -249,7 +239,7 @@ pub(crate) fn merge_endpoints(slices: &Store<EndpointSlice>, service: &str) -> A
 
 /// A Service's cluster IPs; a headless Service has none.
 #[must_use]
-pub fn cluster_ips(service: &Service) -> Vec<IpAddr> {
+pub(crate) fn cluster_ips(service: &Service) -> Vec<IpAddr> {
     let Some(spec) = &service.spec else { return Vec::new() };
     // An API server from before dual stack sets only the single address.
     let cluster_ips = spec.cluster_ips.as_ref().filter(|cluster_ips| !cluster_ips.is_empty());
@@ -260,7 +250,7 @@ pub fn cluster_ips(service: &Service) -> Vec<IpAddr> {
 
 /// The cluster IPs of a Service with its ports.
 #[must_use]
-pub fn cluster_targets(service: &Service) -> Vec<Target> {
+pub(crate) fn cluster_targets(service: &Service) -> Vec<Target> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     let ports: Arc<[Port]> =
         ports.filter_map(|port| Port::new(port.name.as_ref(), port.protocol.as_ref(), port.port)).collect();
@@ -299,13 +289,14 @@ fn address_label(address: IpAddr) -> String {
 
 /// Parses an address from a label.
 #[must_use]
-pub fn parse_address_label(label: &str) -> Option<IpAddr> {
+pub(crate) fn parse_address_label(label: &str) -> Option<IpAddr> {
     let v4 = label.replace('-', ".").parse().map(IpAddr::V4).ok();
     v4.or_else(|| label.replace('-', ":").parse().map(IpAddr::V6).ok())
 }
 
 // --- indexes
 
+#[cfg(test)]
 fn index<K>(values: fn(&K) -> Vec<String>) -> IndexFn<K>
 where
     K: 'static,

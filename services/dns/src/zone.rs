@@ -23,7 +23,7 @@ const MAX_CNAME_CHAIN: usize = 8;
 
 /// How Pod names of the form `10-244-0-7.<namespace>.pod.<domain>` are resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum PodNames {
+pub(crate) enum PodNames {
     /// Do not resolve Pod names.
     Disabled,
     /// Resolve every address in every namespace, whether or not the Pod exists.
@@ -35,20 +35,20 @@ pub enum PodNames {
 
 /// The zone's options.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The cluster's domain.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The TTL of records, in seconds.
-    pub ttl: u32,
+    pub(crate) ttl: u32,
     /// The address that Pods query, served as `ns.dns.<domain>`.
-    pub server: IpAddr,
+    pub(crate) server: IpAddr,
     /// How Pod names are served.
-    pub pod_names: PodNames,
+    pub(crate) pod_names: PodNames,
 }
 
 /// The DNS zone of the cluster's domain.
 #[derive(Clone, Debug)]
-pub struct Zone {
+pub(crate) struct Zone {
     options: Options,
     /// `ns.dns.<domain>`.
     server: Name,
@@ -59,15 +59,15 @@ pub struct Zone {
 
 /// The zone's answer to a query.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The name does not exist (NXDOMAIN). If false, the name exists even if it has no record of the type (NODATA).
-    pub missing: bool,
+    pub(crate) missing: bool,
     /// The records, preceded by the CNAMEs that led to them.
-    pub records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// The addresses of the records' targets.
-    pub additional: Vec<Record>,
+    pub(crate) additional: Vec<Record>,
     /// The external name that the last CNAME points to, which must be resolved upstream.
-    pub outside: Option<Name>,
+    pub(crate) outside: Option<Name>,
 }
 
 /// The data at a name.
@@ -103,7 +103,7 @@ impl Zone {
     ///
     /// # Errors
     /// The domain is too long to have names under it.
-    pub fn new(options: Options, cluster: ClusterState) -> Result<Self, ProtoError> {
+    pub(crate) fn new(options: Options, cluster: ClusterState) -> Result<Self, ProtoError> {
         let server = Name::from_ascii("ns.dns")?.append_domain(&options.domain)?;
         let contact = Name::from_ascii("hostmaster")?.append_domain(&options.domain)?;
         Ok(Self { options, server, contact, cluster })
@@ -111,13 +111,13 @@ impl Zone {
 
     /// The domain.
     #[must_use]
-    pub fn domain(&self) -> &Name {
+    pub(crate) fn domain(&self) -> &Name {
         &self.options.domain
     }
 
     /// Answers a query. Returns `None` if the name does not belong to the cluster.
     #[must_use]
-    pub fn answer(&self, name: &Name, kind: RecordType) -> Option<Answer> {
+    pub(crate) fn answer(&self, name: &Name, kind: RecordType) -> Option<Answer> {
         if !self.domain().zone_of(name) {
             return if kind == RecordType::PTR { self.reverse(name) } else { None };
         }
@@ -154,7 +154,7 @@ impl Zone {
 
     /// The SOA record for negative responses, which sets how long they may be cached.
     #[must_use]
-    pub fn authority(&self) -> Record {
+    pub(crate) fn authority(&self) -> Record {
         self.record(self.domain().clone(), self.soa())
     }
 
@@ -236,7 +236,7 @@ impl Zone {
         if external_name(self.cluster.service(namespace, service)?.as_ref()).is_some() {
             return None;
         }
-        let endpoints = self.cluster.shared_endpoints(namespace, service);
+        let endpoints = self.cluster.endpoints(namespace, service);
         let targets: Vec<Target> =
             endpoints.iter().filter(|target| target.label.as_deref() == Some(label)).cloned().collect();
         (!targets.is_empty()).then(|| self.target_records(&targets, service, namespace, kind))
@@ -269,7 +269,7 @@ impl Zone {
         }
         let cluster_targets = view::cluster_targets(&object);
         let targets = if cluster_targets.is_empty() {
-            self.cluster.shared_endpoints(namespace, service)
+            self.cluster.endpoints(namespace, service)
         } else {
             cluster_targets.into()
         };

@@ -4,22 +4,22 @@ use crate::model::downward::DownwardValues;
 
 /// The machine's addresses and capacity, measured when the kubelet starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// Addresses of the node, the primary one first.
-    pub ips: Vec<String>,
+    pub(crate) ips: Vec<String>,
     /// CPU capacity in millicores.
-    pub milli_cpu: i64,
+    pub(crate) milli_cpu: i64,
     /// Bytes of memory.
-    pub memory: i64,
+    pub(crate) memory: i64,
     /// Capacity in bytes of the file system that holds `--root-dir`.
-    pub storage: i64,
+    pub(crate) storage: i64,
     /// The share of these that Pods may use.
-    pub allocatable: Allocatable,
+    pub(crate) allocatable: Allocatable,
 }
 
 impl Machine {
     /// The values of the downward API for a Pod with these addresses.
-    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
+    pub(crate) fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
         DownwardValues {
             node_ips: self.ips.clone(),
             pod_ips: pod_ips.to_vec(),
@@ -32,13 +32,13 @@ impl Machine {
 
 /// The resources that are available to Pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Allocatable {
+pub(crate) struct Allocatable {
     /// CPU in millicores.
-    pub milli_cpu: i64,
+    pub(crate) milli_cpu: i64,
     /// Bytes of memory.
-    pub memory: i64,
+    pub(crate) memory: i64,
     /// Bytes of ephemeral storage.
-    pub storage: i64,
+    pub(crate) storage: i64,
     /// The maximum number of Pods.
-    pub pods: i64,
+    pub(crate) pods: i64,
 }

@@ -128,7 +128,7 @@ async fn rotate(certificate: Certificate, client: Client, [ttl, errors]: [&'stat
         }
     };
     tokio::select! {
-        () = certificate.keep_renewed_with(&client, || errors.increment(1)) => {}
+        () = certificate.keep_renewed(&client, || errors.increment(1)) => {}
         () = report_ttl => {}
     }
 }

@@ -10,14 +10,10 @@ mod resources;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use field_flags::FieldFlags;
 pub use flags::Flags;
-pub use resources::ResourceFlags;
 pub(crate) use resources::{EvictionPolicy, ImageGcPolicy};
 
 use crate::cgroup::{self, CgroupPolicy, Driver};
-use crate::devices::Devices;
-use crate::dra::Claims;
 use crate::error::{Error, Result};
 use crate::host_paths::HostPaths;
 use crate::model::backoff;
@@ -27,7 +23,7 @@ use file::{File, duration};
 use resources::Settings;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use trireme_client::ClientArgs;
 use trireme_machinery::quantity::Quantity;
@@ -38,88 +34,84 @@ const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"]
 
 /// The resolved configuration.
 #[derive(Debug, Clone)]
-pub struct Config {
+pub(crate) struct Config {
     /// The API server, if there is one.
-    pub client: ClientArgs,
+    pub(crate) client: ClientArgs,
     /// The credentials with which a new node requests its certificate.
-    pub bootstrap_kubeconfig: Option<PathBuf>,
+    pub(crate) bootstrap_kubeconfig: Option<PathBuf>,
     /// Socket of the runtime.
-    pub runtime_endpoint: String,
+    pub(crate) runtime_endpoint: String,
     /// Name of the node.
-    pub node_name: String,
+    pub(crate) node_name: String,
     /// Address of the node, if it was specified.
-    pub node_ip: Option<String>,
+    pub(crate) node_ip: Option<String>,
     /// Labels to register with.
-    pub node_labels: BTreeMap<String, String>,
+    pub(crate) node_labels: BTreeMap<String, String>,
     /// Taints to register with: key, value, effect.
-    pub taints: Vec<(String, String, String)>,
+    pub(crate) taints: Vec<(String, String, String)>,
     /// Whether a cloud controller manager initializes the node.
-    pub external_cloud_provider: bool,
+    pub(crate) external_cloud_provider: bool,
     /// The cloud provider's ID of the node.
-    pub provider_id: Option<String>,
+    pub(crate) provider_id: Option<String>,
     /// Directory of Pods and their volumes.
-    pub root_dir: PathBuf,
+    pub(crate) root_dir: PathBuf,
     /// A Docker configuration with registry logins for all Pods, besides the one in the root directory.
     pub(crate) docker_config: Option<PathBuf>,
     /// Directory of local-path volumes.
-    pub local_path_dir: Option<PathBuf>,
+    pub(crate) local_path_dir: Option<PathBuf>,
     /// Directory of container logs.
-    pub pod_log_dir: PathBuf,
+    pub(crate) pod_log_dir: PathBuf,
     /// Directory of links to logs for log collectors; set only if Pods find the logs in their default directory.
-    pub container_log_links: Option<PathBuf>,
+    pub(crate) container_log_links: Option<PathBuf>,
     /// The directory or file of static Pod manifests.
-    pub manifests: Option<PathBuf>,
+    pub(crate) manifests: Option<PathBuf>,
     /// Parent of all cgroups.
-    pub cgroup_root: String,
+    pub(crate) cgroup_root: String,
     /// The cgroup driver, for a runtime that does not report its own.
-    pub cgroup_driver: Option<Driver>,
+    pub(crate) cgroup_driver: Option<Driver>,
     /// Address of the HTTPS server.
-    pub address: String,
+    pub(crate) address: String,
     /// Port of the HTTPS server.
-    pub port: u16,
+    pub(crate) port: u16,
     /// Address of the unauthenticated `/healthz`; port 0 disables it.
-    pub healthz: (IpAddr, u16),
+    pub(crate) healthz: (IpAddr, u16),
     /// Certificate and key to serve with.
-    pub tls: Option<(PathBuf, PathBuf)>,
+    pub(crate) tls: Option<(PathBuf, PathBuf)>,
     /// The CA of client certificates.
-    pub client_ca: Option<PathBuf>,
+    pub(crate) client_ca: Option<PathBuf>,
     /// The addresses of the cluster DNS servers.
-    pub cluster_dns: Vec<String>,
+    pub(crate) cluster_dns: Vec<String>,
     /// The cluster's domain.
-    pub cluster_domain: String,
+    pub(crate) cluster_domain: String,
     /// The path of the node's resolv.conf.
-    pub resolv_conf: PathBuf,
+    pub(crate) resolv_conf: PathBuf,
     /// How often the Node's status is computed.
-    pub status_frequency: Duration,
+    pub(crate) status_frequency: Duration,
     /// Duration of the node's Lease.
-    pub lease_seconds: i32,
+    pub(crate) lease_seconds: i32,
     /// Maximum number of Pods.
-    pub max_pods: i64,
+    pub(crate) max_pods: i64,
     /// Maximum number of concurrent image pulls.
-    pub parallel_pulls: usize,
+    pub(crate) parallel_pulls: usize,
     /// Size at which a container's log is rotated.
-    pub log_max_bytes: u64,
+    pub(crate) log_max_bytes: u64,
     /// Maximum number of log files of a container.
-    pub log_max_files: usize,
+    pub(crate) log_max_files: usize,
     /// Resources and amounts that are not allocatable: reservations and hard eviction thresholds.
-    pub reserved: Vec<(String, String)>,
+    pub(crate) reserved: Vec<(String, String)>,
     /// The hard eviction thresholds.
-    pub thresholds: Thresholds,
+    pub(crate) thresholds: Thresholds,
     /// How long a pressure condition remains after the pressure ends.
-    pub pressure_period: Duration,
+    pub(crate) pressure_period: Duration,
     /// Sysctls that Pods may set besides the safe ones.
-    pub allowed_unsafe_sysctls: Vec<String>,
+    pub(crate) allowed_unsafe_sysctls: Vec<String>,
     /// The images on the node for which a Pod's pull credentials are verified.
-    pub verification: Verification,
+    pub(crate) verification: Verification,
     /// Maximum age of a cause whose trace a sync joins.
-    pub trace_window: Duration,
+    pub(crate) trace_window: Duration,
     pub(crate) host_paths: HostPaths,
-    /// Set once the kubelet runs. It is here because `Host` and `Registration` are released, and cannot gain a field.
-    pub(crate) devices: Option<Devices>,
-    /// Set at startup, like `devices`.
-    pub(crate) device_health: Option<tokio::sync::watch::Receiver<crate::device_health::Snapshot>>,
-    /// Likewise, unless the kubelet is standalone.
-    pub(crate) claims: Option<Claims>,
+    /// The command that handles the control plane's requests to this machine's agent; empty if there is no agent.
+    pub(crate) agent_command: Vec<String>,
     /// The most that Pods are offered of each resource.
     pub(crate) allocatable: Vec<(String, Quantity)>,
     pub(crate) eviction: EvictionPolicy,
@@ -161,18 +153,17 @@ pub struct Config {
 
 impl Config {
     /// Reads the `--config` file, applies flags and defaults, and validates the result.
-    pub fn resolve(flags: &Flags) -> Result<Self> {
-        Self::resolve_with(flags, FieldFlags::default())
-    }
-
-    pub(crate) fn resolve_with(flags: &Flags, field_flags: FieldFlags) -> Result<Self> {
-        let file = field_flags.apply(flags.common.config.as_deref().map(File::read).transpose()?.unwrap_or_default());
+    pub(crate) fn resolve(flags: &Flags) -> Result<Self> {
         let flags = flags.clone();
+        let file = flags.common.config.as_deref().map(File::read).transpose()?.unwrap_or_default();
+        let file = flags.field_flags.clone().apply(file);
         let node_name = node_name(flags.hostname_override.as_deref())?;
         let taints = taints(&flags, &file)?;
         let max_restart_backoff = max_restart_backoff(&file)?;
         let oom_score_adj = oom_score_adj(&flags, &file)?;
         let pod_log_dir = flags.pod_log_dir.or(file.pod_logs_dir).unwrap_or_else(|| POD_LOG_DIR.into());
+        let host_paths = HostPaths::new(flags.host_path);
+        let are_logs_standard = host_paths.actual(POD_LOG_DIR.as_ref()) == pod_log_dir;
         let cert = flags.tls_cert_file.or(file.tls_cert_file);
         let key = flags.tls_private_key_file.or(file.tls_private_key_file);
         if cert.is_some() != key.is_some() {
@@ -229,7 +220,7 @@ impl Config {
             provider_id: flags.provider_id.or(file.provider_id),
             root_dir: flags.root_dir,
             local_path_dir: flags.local_path_dir,
-            container_log_links: (pod_log_dir == Path::new(POD_LOG_DIR)).then(|| LOG_LINK_DIR.into()),
+            container_log_links: are_logs_standard.then(|| host_paths.actual(LOG_LINK_DIR.as_ref())),
             pod_log_dir,
             manifests: flags.pod_manifest_path.or(file.static_pod_path),
             cgroup_root: flags.cgroup_root.or(file.cgroup_root).unwrap_or_else(|| "/".into()),
@@ -271,19 +262,17 @@ impl Config {
                 false => flags.allowed_unsafe_sysctls,
             },
             verification,
-            host_paths: HostPaths::default(),
-            allocatable: Vec::new(),
-            devices: None,
-            docker_config: None,
-            device_health: None,
-            claims: None,
+            host_paths,
+            agent_command: flags.agent_command,
+            allocatable: flags.allocatable,
+            docker_config: flags.docker_config,
             eviction: settings.eviction()?,
             image_gc: settings.image_gc()?,
             cgroups,
             sandbox_image: flags.pod_infra_container_image.filter(|image| !image.is_empty()),
             system_log_handler: file.enable_system_log_handler.unwrap_or(true),
             protects_loopback: file.make_iptables_util_chains.unwrap_or(true),
-            table_suffix: String::new(),
+            table_suffix: flags.table_suffix,
             debugging_handlers: file.enable_debugging_handlers.unwrap_or(true),
             sync_period: duration("syncFrequency", file.sync_frequency.as_deref())?.unwrap_or(Duration::from_secs(60)),
             max_restart_backoff,
@@ -309,12 +298,6 @@ impl Config {
             seccomp_default: file.seccomp_default,
             warnings,
         })
-    }
-
-    pub(crate) fn with_host_paths(self, host_paths: HostPaths) -> Self {
-        let are_logs_standard = host_paths.actual(POD_LOG_DIR.as_ref()) == self.pod_log_dir;
-        let container_log_links = are_logs_standard.then(|| host_paths.actual(LOG_LINK_DIR.as_ref()));
-        Self { host_paths, container_log_links, ..self }
     }
 }
 

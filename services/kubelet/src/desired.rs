@@ -1,7 +1,7 @@
 //! The desired state of a Pod, as the manager publishes it to the Pod's worker.
 
-use crate::admission::preemption;
 use crate::admission::resize::PendingResize;
+use crate::model::rejection::Rejection;
 use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
@@ -9,41 +9,61 @@ use trireme_telemetry::Cause;
 
 /// A Pod, with the manager's decisions about it.
 #[derive(Debug, Clone)]
-pub struct Desired {
+pub(crate) struct Desired {
     /// The Pod.
-    pub pod: Arc<Pod>,
+    pub(crate) pod: Arc<Pod>,
     /// The trace context of this revision.
-    pub cause: Cause,
+    pub(crate) cause: Cause,
     /// The Pod was deleted from its source (the API or a manifest), so there is no object left to report status to.
-    pub gone: bool,
-    /// The reason and message with which admission rejected the Pod.
-    pub rejected: Option<(String, String)>,
+    pub(crate) gone: bool,
+    /// Why admission rejected the Pod.
+    pub(crate) rejected: Option<Rejection>,
     /// The mirror Pod of a static Pod.
-    pub mirror: Option<Arc<Pod>>,
+    pub(crate) mirror: Option<Arc<Pod>>,
     /// Set while a resize is not granted; `pod` then has the resources from before it.
-    pub resize_pending: Option<PendingResize>,
+    pub(crate) resize_pending: Option<PendingResize>,
     /// Why the kubelet evicts the Pod.
-    pub evicted: Option<Eviction>,
+    pub(crate) evicted: Option<Eviction>,
 }
 
 /// The kubelet's decision to evict a Pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Eviction {
+pub(crate) struct Eviction {
+    pub(crate) reason: EvictionReason,
     /// The message of the Pod's status and event.
-    pub message: String,
+    pub(crate) message: String,
     /// The maximum grace period for its containers.
-    pub grace_seconds: i64,
-    /// The node's state is the cause, not the Pod's own limits, so the Pod gets the `DisruptionTarget` condition.
-    pub is_disruption: bool,
+    pub(crate) grace_seconds: i64,
+}
+
+/// Why the kubelet evicts a Pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EvictionReason {
+    /// The node is short of memory, disk space or process IDs.
+    NodePressure,
+    /// The Pod uses more local storage than its own limits allow.
+    StorageLimit,
+    /// A critical Pod needs its resources.
+    Preemption,
 }
 
 impl Eviction {
     /// The grace period of an eviction that cannot wait.
     pub(crate) const IMMEDIATE_GRACE_SECONDS: i64 = 1;
+}
 
+impl EvictionReason {
     /// The reason of the Pod's status.
-    pub(crate) fn reason(&self) -> &'static str {
-        if self.message == preemption::MESSAGE { "Preempting" } else { "Evicted" }
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::NodePressure | Self::StorageLimit => "Evicted",
+            Self::Preemption => "Preempting",
+        }
+    }
+
+    /// Whether the Pod gets the `DisruptionTarget` condition, which it does unless it is at fault itself.
+    pub(crate) fn is_disruption(self) -> bool {
+        self != Self::StorageLimit
     }
 }
 
@@ -60,7 +80,7 @@ impl Desired {
     }
 
     /// Whether the Pod was deleted.
-    pub fn must_stop(&self) -> bool {
+    pub(crate) fn must_stop(&self) -> bool {
         self.gone || self.pod.metadata.deletion_timestamp.is_some()
     }
 

@@ -5,7 +5,7 @@ use trireme_service::actor::ActorError;
 
 /// An error of the kubelet. Messages end up in events and container statuses, so they are written for users.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// A flag or the configuration file is invalid.
     #[error("{0}")]
     Config(String),
@@ -20,7 +20,7 @@ pub enum Error {
         /// The cause.
         reason: String,
         /// Whether the error is permanent (for example, the server responded but lacks CRI v1), so it is not retried.
-        answers: bool,
+        is_permanent: bool,
     },
     /// A CRI call failed.
     #[error("{}", .status.message())]
@@ -46,6 +46,9 @@ pub enum Error {
     /// The object changed since it was read.
     #[error("{0}")]
     Conflict(String),
+    /// The object was deleted, and another one has its name now.
+    #[error("{0}")]
+    Replaced(String),
     /// An object with that name already exists.
     #[error("{0}")]
     Exists(String),
@@ -58,17 +61,23 @@ pub enum Error {
     /// Something that a Pod needs cannot be done on this node.
     #[error("{0}")]
     Pod(String),
+    /// A step of mounting a volume failed.
+    #[error("MountVolume.{step} failed for volume \"{volume}\" : {cause}")]
+    Mount { step: &'static str, volume: String, cause: Box<Error> },
+    /// The node has no room to attach another volume. The Pod is rejected, so that a controller replaces it elsewhere.
+    #[error("Node has reached its volume attachment limit, rejecting pod")]
+    AttachLimit,
     /// The work was cancelled because the Pod or the kubelet is stopping.
     #[error("context canceled")]
     Cancelled,
 }
 
 /// Results of this crate.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     /// An error of the file system.
-    pub fn io(action: &'static str, path: impl AsRef<Path>, source: std::io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: impl AsRef<Path>, source: std::io::Error) -> Self {
         Self::Io { action, path: path.as_ref().to_owned(), source }
     }
 
@@ -78,7 +87,7 @@ impl Error {
     }
 
     /// The message with the gRPC status code, as upstream's events show it.
-    pub fn message_with_code(&self) -> String {
+    pub(crate) fn message_with_code(&self) -> String {
         match self {
             Self::Cri { status, .. } => {
                 let code = match status.code() {
@@ -92,7 +101,7 @@ impl Error {
     }
 
     /// Whether the runtime or the API server reported that the object does not exist.
-    pub fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         match self {
             Self::Cri { status, .. } => status.code() == tonic::Code::NotFound,
             Self::NotFound(_) => true,

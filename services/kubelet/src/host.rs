@@ -2,15 +2,20 @@
 
 use crate::admission::{self, sysctls::Allowlist};
 use crate::api::Api;
+use crate::capacity::Machine;
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::cri::Cri;
+use crate::device_health;
+use crate::devices::Devices;
+use crate::dra::Claims;
 use crate::model::downward::DownwardValues;
 use crate::model::view;
 use crate::pod::images::Puller;
 use crate::pod::spec::dns::Resolver;
 use crate::pod::status::reporter::Reporter;
 use crate::pressure::Pressure;
+use crate::runtime_health::{Features, Network};
 use crate::stats::StatsProvider;
 use crate::volumes::{VolumeManager, VolumeRoot};
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -18,50 +23,53 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use trireme_client::Informer;
 
-pub use crate::capacity::{Allocatable, Machine};
-pub use crate::runtime_health::{Features, Network};
-
 /// The node, as Pods see it.
-pub struct Host {
+pub(crate) struct Host {
     /// Flags and configuration.
-    pub config: Config,
+    pub(crate) config: Config,
     /// The runtime.
-    pub cri: Cri,
+    pub(crate) cri: Cri,
     /// The API server.
-    pub api: Api,
+    pub(crate) api: Api,
     /// The directories of Pods.
-    pub volumes: VolumeRoot,
+    pub(crate) volumes: VolumeRoot,
     /// Sets up and tears down volumes.
-    pub volume_manager: VolumeManager,
+    pub(crate) volume_manager: VolumeManager,
+    /// Allocates the devices of device plugins.
+    pub(crate) devices: Devices,
+    /// Prepares ResourceClaims; `None` in standalone mode.
+    pub(crate) claims: Option<Claims>,
+    /// The health of the Pods' devices, published by its poller.
+    pub(crate) device_health: watch::Receiver<device_health::Snapshot>,
     /// Measures resource usage.
-    pub stats: StatsProvider,
+    pub(crate) stats: StatsProvider,
     /// Cgroups of Pods.
-    pub cgroups: Cgroups,
+    pub(crate) cgroups: Cgroups,
     /// Builds the DNS configuration of Pods.
-    pub resolver: Resolver,
+    pub(crate) resolver: Resolver,
     /// Pulls images.
-    pub puller: Puller,
+    pub(crate) puller: Puller,
     /// The machine.
-    pub machine: Machine,
+    pub(crate) machine: Machine,
     /// All services of the cluster, for environment variables; `None` in standalone mode.
-    pub services: Option<Informer<Service>>,
+    pub(crate) services: Option<Informer<Service>>,
     /// The Pod network's readiness, published by the runtime status poller.
-    pub network: watch::Receiver<Network>,
+    pub(crate) network: watch::Receiver<Network>,
     /// The runtime's features, published with its status.
-    pub features: watch::Receiver<Features>,
+    pub(crate) features: watch::Receiver<Features>,
     /// Published by the eviction manager.
-    pub pressure: watch::Receiver<Pressure>,
+    pub(crate) pressure: watch::Receiver<Pressure>,
     /// Sysctls that Pods may set.
-    pub sysctls: Allowlist,
+    pub(crate) sysctls: Allowlist,
     /// AppArmor is enabled.
-    pub apparmor: bool,
+    pub(crate) apparmor: bool,
     /// Writes statuses.
-    pub reporter: Reporter,
+    pub(crate) reporter: Reporter,
 }
 
 impl Host {
     /// The node's properties that admission checks.
-    pub fn capabilities(&self) -> admission::NodeCapabilities<'_> {
+    pub(crate) fn capabilities(&self) -> admission::NodeCapabilities<'_> {
         admission::NodeCapabilities {
             allocatable: &self.machine.allocatable,
             sysctls: &self.sysctls,
@@ -71,7 +79,7 @@ impl Host {
     }
 
     /// All Services, once the informer has synced.
-    pub async fn services(&self) -> Vec<Arc<Service>> {
+    pub(crate) async fn services(&self) -> Vec<Arc<Service>> {
         match &self.services {
             Some(informer) => {
                 informer.synced().await;
@@ -91,11 +99,11 @@ impl Host {
 
     /// Whether a DRA driver may hold devices for the Pod.
     pub(crate) fn has_prepared_claims(&self, pod: &Pod) -> bool {
-        self.config.claims.as_ref().is_some_and(|claims| claims.is_used_by(view::uid(pod)))
+        self.claims.as_ref().is_some_and(|claims| claims.is_used_by(view::uid(pod)))
     }
 
     /// The values of the downward API for a Pod with these addresses.
-    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
+    pub(crate) fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
         self.machine.downward_values(pod_ips)
     }
 }

@@ -32,7 +32,7 @@ fn no_import_runs_upward() {
                 .filter(|line| !line.trim().starts_with("//"));
             for rest in code.flat_map(|line| line.split("crate::").skip(1)) {
                 let imported = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
-                if !matches!(imported, "compat" | "") && !order[..=index].contains(&imported) {
+                if !imported.is_empty() && !order[..=index].contains(&imported) {
                     upward.push(format!("{}: {imported}", file.display()));
                 }
             }

@@ -13,18 +13,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::compat::mirror::*;
-
 /// Namespace and name.
-pub type Key = (String, String);
+pub(crate) type Key = (String, String);
 /// Mirrors by namespace and name.
-pub type Mirrors = BTreeMap<Key, Arc<Pod>>;
+pub(crate) type Mirrors = BTreeMap<Key, Arc<Pod>>;
 
 /// The timeout of a request, after which it is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates missing mirror Pods and deletes stale ones.
-pub struct MirrorManager {
+pub(crate) struct MirrorManager {
     api: Option<(Arc<dyn Pods>, Arc<dyn Nodes>)>,
     node: String,
     timeout: Duration,
@@ -33,11 +31,11 @@ pub struct MirrorManager {
 }
 
 /// The work for one Pod. Failures are logged, and retried by the next check.
-pub type Work = BoxFuture<'static, Key>;
+pub(crate) type Work = BoxFuture<'static, Key>;
 
 impl MirrorManager {
     /// Creates a manager. Without an API server, it plans no work.
-    pub fn new(api: &Api, node: &str) -> Self {
+    pub(crate) fn new(api: &Api, node: &str) -> Self {
         Self {
             api: api.pods.clone().zip(api.nodes.clone()),
             node: node.to_owned(),
@@ -47,7 +45,7 @@ impl MirrorManager {
     }
 
     /// Plans the work. The caller runs each item to completion and passes its key to [`MirrorManager::done`].
-    pub fn plan(&mut self, static_pods: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
+    pub(crate) fn plan(&mut self, static_pods: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
         let Some((pods, nodes)) = self.api.clone() else { return Vec::new() };
         let mut work: Vec<Work> = Vec::new();
         for pod in static_pods {
@@ -69,7 +67,7 @@ impl MirrorManager {
     }
 
     /// Marks an item as finished, and returns whether to check again.
-    pub fn done(&mut self, key: &Key) -> bool {
+    pub(crate) fn done(&mut self, key: &Key) -> bool {
         self.in_flight.remove(key).unwrap_or_default()
     }
 
@@ -90,7 +88,7 @@ impl MirrorManager {
 }
 
 /// Namespace and name of a Pod.
-pub fn key(pod: &Pod) -> Key {
+pub(crate) fn key(pod: &Pod) -> Key {
     (view::namespace(pod).to_owned(), view::name(pod).to_owned())
 }
 

@@ -19,10 +19,8 @@ use tonic::{Code, Status};
 use trireme_proto::runtime::v1::{self as pb, ContainerEventResponse};
 use trireme_service::actor::{self, Limits};
 
-pub use crate::compat::pleg::*;
-
 /// The UIDs of Pods that changed.
-pub type ChangedPods = BTreeSet<String>;
+pub(crate) type ChangedPods = BTreeSet<String>;
 
 const RELIST_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_RELIST_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,10 +28,10 @@ const IDLE_RELIST_INTERVAL: Duration = Duration::from_secs(10);
 const EVENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The time of the last successful relist.
-pub type LastRelist = watch::Receiver<Option<Instant>>;
+pub(crate) type LastRelist = watch::Receiver<Option<Instant>>;
 
 /// Relists the runtime periodically.
-pub async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
+pub(crate) async fn relist(cri: Cri, changed: mpsc::Sender<ChangedPods>, last_relist: watch::Sender<Option<Instant>>) {
     let create = move || Relister {
         cri: cri.clone(),
         changed: changed.clone(),
@@ -145,7 +143,7 @@ fn difference(before: &Snapshot, after: &Snapshot) -> ChangedPods {
 
 /// A runtime that may have an event stream.
 #[async_trait]
-pub trait EventSource: Send + Sync {
+pub(crate) trait EventSource: Send + Sync {
     /// Whether the runtime's version may support container events.
     async fn may_tell(&self) -> Result<bool>;
     /// Subscribes to container events.
@@ -187,7 +185,7 @@ impl Drop for OpenStream {
 
 /// Follows the runtime's events. A runtime without events is checked again only after an outage, since it may have been
 /// upgraded.
-pub async fn listen(
+pub(crate) async fn listen(
     runtime: impl EventSource,
     changed: mpsc::Sender<ChangedPods>,
     mut condition: watch::Receiver<Condition>,

@@ -23,12 +23,12 @@ struct Lister {
 }
 
 /// Listens at `pod-resources/kubelet.sock`.
-pub(crate) fn serve(host: &Host, devices: Devices, pods: Address<Manager>) -> Result<impl Future<Output = ()> + use<>> {
+pub(crate) fn serve(host: &Host, pods: Address<Manager>) -> Result<impl Future<Output = ()> + use<>> {
     let directory = host.volumes.root_dir().join("pod-resources");
     create_private_dir(&directory)?;
     let (connections, service) = (
         unix_grpc::listen(&directory)?,
-        PodResourcesListerServer::new(Lister { devices, claims: host.config.claims.clone(), pods }),
+        PodResourcesListerServer::new(Lister { devices: host.devices.clone(), claims: host.claims.clone(), pods }),
     );
     Ok(async move {
         if let Err(error) = tonic::transport::Server::builder().serve_with_incoming(service, connections).await {

@@ -1,26 +1,27 @@
 //! The node's pressure conditions, and the admission of Pods while they last.
 
 use crate::model::qos::{self, Class};
+use crate::model::rejection::{Reason, Rejection};
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use trireme_client::placement::tolerates;
 
 /// Which resources the node is low on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Pressure {
+pub(crate) struct Pressure {
     /// The `MemoryPressure` condition.
-    pub memory: bool,
+    pub(crate) memory: bool,
     /// The `DiskPressure` condition.
-    pub disk: bool,
+    pub(crate) disk: bool,
     /// The `PIDPressure` condition.
-    pub pids: bool,
+    pub(crate) pids: bool,
 }
 
 impl Pressure {
     /// The reason and message with which a new Pod is rejected.
     ///
     /// Memory pressure alone rejects only BestEffort Pods. Disk and PID pressure reject all but critical Pods.
-    pub(crate) fn rejection(self, pod: &Pod) -> Option<(String, String)> {
+    pub(crate) fn rejection(self, pod: &Pod) -> Option<Rejection> {
         if self == Self::default() || qos::is_critical(pod) || !is_new(pod) {
             return None;
         }
@@ -30,7 +31,7 @@ impl Pressure {
         }
         let conditions = [(self.memory, "MemoryPressure"), (self.disk, "DiskPressure"), (self.pids, "PIDPressure")];
         let names: Vec<&str> = conditions.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect();
-        Some(("Evicted".to_owned(), format!("The node had condition: [{}]. ", names.join(" "))))
+        Some(Rejection::new(Reason::Pressure, format!("The node had condition: [{}]. ", names.join(" "))))
     }
 }
 
@@ -55,7 +56,7 @@ mod tests {
     const MEMORY_AND_DISK: Pressure = Pressure { disk: true, ..MEMORY };
 
     fn message(pressure: Pressure, pod: Value) -> Option<String> {
-        pressure.rejection(&serde_json::from_value(pod).unwrap()).map(|(_, message)| message)
+        pressure.rejection(&serde_json::from_value(pod).unwrap()).map(|rejection| rejection.message)
     }
 
     #[test]

@@ -6,32 +6,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trireme_proto::runtime::v1 as pb;
 
-pub use crate::compat::node_runtime::*;
-
 const HEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether the Pod network is ready, with the runtime's message if it is not.
-pub type Network = Result<(), String>;
+pub(crate) type Network = Result<(), String>;
 
 /// The features that the runtime reports; older runtimes report none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Features {
+pub(crate) struct Features {
     /// It supports `supplementalGroupsPolicy`.
-    pub groups_policy: bool,
+    pub(crate) groups_policy: bool,
     /// The runtime handlers that support recursive read-only mounts.
-    pub read_only_below: BTreeSet<String>,
+    pub(crate) read_only_below: BTreeSet<String>,
     /// Handlers that support user namespaces.
-    pub user_namespaces: BTreeSet<String>,
+    pub(crate) user_namespaces: BTreeSet<String>,
 }
 
 /// The health that the runtime reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub(crate) struct Condition {
     /// Whether the runtime responds and is ready (`RuntimeReady`).
-    pub runtime: Result<(), String>,
+    pub(crate) runtime: Result<(), String>,
     /// Whether the Pod network is ready (`NetworkReady`).
-    pub network: Network,
+    pub(crate) network: Network,
 }
 
 impl Default for Condition {
@@ -42,7 +40,7 @@ impl Default for Condition {
 }
 
 /// Polls the runtime and publishes changes, until cancelled.
-pub async fn poll_status(
+pub(crate) async fn poll_status(
     cri: Cri,
     health: watch::Sender<Condition>,
     network: watch::Sender<Network>,
@@ -67,7 +65,7 @@ pub async fn poll_status(
 }
 
 /// The features in a runtime's status.
-pub fn features(response: &pb::StatusResponse) -> Features {
+pub(crate) fn features(response: &pb::StatusResponse) -> Features {
     let has_recursive_read_only =
         |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.recursive_read_only_mounts);
     let has_userns = |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.user_namespaces);

@@ -134,7 +134,7 @@ impl fmt::Display for Amount {
 
 /// Threshold amounts, by signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Thresholds(BTreeMap<Signal, Amount>);
+pub(crate) struct Thresholds(BTreeMap<Signal, Amount>);
 
 /// Upstream's hard thresholds on Linux.
 impl Default for Thresholds {
@@ -151,16 +151,6 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// Parses the value of `--eviction-hard`.
-    pub fn parse(text: &str) -> Result<Self> {
-        Self::from_map(split_pairs("--eviction-hard", text, '<')?)
-    }
-
-    /// Parses `evictionHard`. An empty map gives the defaults.
-    pub fn from_map(amounts: BTreeMap<String, String>) -> Result<Self> {
-        if amounts.is_empty() { Ok(Self::default()) } else { Self::from_field("evictionHard", &amounts) }
-    }
-
     /// Parses the configuration field `field`, without any defaults.
     pub(crate) fn from_field(field: &str, amounts: &BTreeMap<String, String>) -> Result<Self> {
         let mut parsed = BTreeMap::new();
@@ -192,13 +182,8 @@ impl Thresholds {
         self.0.iter().filter(|(_, amount)| !amount.is_disabled()).map(|(signal, amount)| (*signal, amount))
     }
 
-    /// Whether `available` is below the threshold of the signal with this name.
-    pub fn is_crossed(&self, signal: &str, available: u64, capacity: u64) -> bool {
-        self.enabled().any(|(candidate, amount)| candidate.name() == signal && available < amount.resolve(capacity))
-    }
-
     /// The resources and amounts that hard thresholds subtract from the node's allocatable resources.
-    pub fn reserved(&self) -> impl Iterator<Item = (String, String)> {
+    pub(crate) fn reserved(&self) -> impl Iterator<Item = (String, String)> {
         let reserving = self.enabled().filter(|(signal, _)| matches!(signal, Signal::Memory | Signal::NodeFsBytes));
         reserving.map(|(signal, amount)| (signal.resource().name().to_owned(), amount.to_string()))
     }
@@ -217,29 +202,39 @@ pub(crate) fn split_pairs(flag: &str, text: &str, separator: char) -> Result<BTr
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<Thresholds> {
+        Thresholds::from_field("evictionHard", &split_pairs("--eviction-hard", text, '<')?)
+    }
+
+    fn is_crossed(thresholds: &Thresholds, name: &str, available: u64, capacity: u64) -> bool {
+        thresholds.enabled().any(|(signal, amount)| signal.name() == name && available < amount.resolve(capacity))
+    }
+
     #[test]
     fn defaults_match_upstream() {
         let defaults = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,\
                         imagefs.available<15%,imagefs.inodesFree<5%";
-        assert_eq!(Thresholds::default(), Thresholds::parse(defaults).unwrap());
+        assert_eq!(Thresholds::default(), parse(defaults).unwrap());
         let reserved: Vec<_> = Thresholds::default().reserved().collect();
         assert_eq!(reserved, [("memory".into(), "100Mi".into()), ("ephemeral-storage".into(), "10%".into())]);
     }
 
     #[test]
     fn a_threshold_is_a_quantity_or_a_percentage() {
-        let thresholds = Thresholds::parse("pid.available<7.5%,memory.available<1Gi").unwrap();
-        assert!(thresholds.is_crossed("pid.available", 74, 1000) && !thresholds.is_crossed("pid.available", 75, 1000));
-        assert!(thresholds.is_crossed("memory.available", (1 << 30) - 1, 1 << 40));
-        assert!(!thresholds.is_crossed("nodefs.available", 0, 100), "one threshold replaces all defaults");
+        let thresholds = parse("pid.available<7.5%,memory.available<1Gi").unwrap();
+        assert!(
+            is_crossed(&thresholds, "pid.available", 74, 1000) && !is_crossed(&thresholds, "pid.available", 75, 1000)
+        );
+        assert!(is_crossed(&thresholds, "memory.available", (1 << 30) - 1, 1 << 40));
+        assert!(!is_crossed(&thresholds, "nodefs.available", 0, 100), "one threshold replaces all defaults");
         for bad in ["nodefs.available", "nodefs<1", "memory.available<x", "nodefs.available<101%", "pid.available<-1"] {
-            assert!(Thresholds::parse(bad).is_err(), "{bad}");
+            assert!(parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn zero_and_a_hundred_percent_disable_a_threshold() {
-        let thresholds = Thresholds::parse("nodefs.available<0%,memory.available<100%").unwrap();
+        let thresholds = parse("nodefs.available<0%,memory.available<100%").unwrap();
         assert_eq!((thresholds.enabled().count(), thresholds.reserved().count()), (0, 0));
     }
 }

@@ -9,7 +9,7 @@ use trireme_service::CommonArgs;
 /// Provisions PersistentVolumes as directories of this node.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-local-path", version)]
-pub(crate) struct Args {
+pub struct Args {
     #[command(flatten)]
     pub(crate) common: CommonArgs,
     #[command(flatten)]

@@ -20,6 +20,7 @@ mod provision;
 mod reclaim;
 mod run;
 
+pub use config::Args;
 pub use run::main;
 
 /// The name of the provisioner and of its CSIDriver.

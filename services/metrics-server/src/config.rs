@@ -12,7 +12,7 @@ use trireme_service::args::parse_duration;
 /// Serves metrics.k8s.io: the CPU and memory usage of nodes and Pods.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-metrics-server", version)]
-pub(crate) struct Args {
+pub struct Args {
     #[command(flatten)]
     pub(crate) common: CommonArgs,
     #[command(flatten)]

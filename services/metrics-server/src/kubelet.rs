@@ -30,7 +30,7 @@ impl KubeletClient {
         let tls = tls::client_config(&ca_bundle, Some(&identity), &[])?;
         let timeout = args.kubelet_request_timeout;
         let connector =
-            Https { name: None, patience: timeout, plain: false, http2: false }.connector((*tls).clone())?;
+            Https { name: None, connect_timeout: timeout, plain: false, http2: false }.connector((*tls).clone())?;
         Ok(Self { http: Pool::new(connector), timeout })
     }
 

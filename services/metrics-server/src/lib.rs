@@ -22,6 +22,7 @@ mod run;
 mod samples;
 mod scraper;
 
+pub use config::Args;
 pub use run::main;
 
 const GROUP: &str = "metrics.k8s.io";

@@ -9,7 +9,7 @@ use trireme_service::actor::{self, Address, Limits};
 use crate::Error;
 
 /// Level-triggered work on the node: a new instance converges from any request.
-pub trait Reconciler: 'static {
+pub(crate) trait Reconciler: 'static {
     /// The input of one pass.
     type Request: Send + 'static;
     /// The result of one pass.
@@ -20,11 +20,11 @@ pub trait Reconciler: 'static {
 }
 
 /// The address of a reconciler. It handles one request at a time, and is recreated after a panic.
-pub struct Handle<R: Reconciler>(Address<ReconcilerActor<R>>);
+pub(crate) struct Handle<R: Reconciler>(Address<ReconcilerActor<R>>);
 
 impl<R: Reconciler> Handle<R> {
     /// Starts the actor. `create` runs on its thread, now and after each panic.
-    pub fn spawn(name: &str, create: impl Fn() -> R + Send + 'static) -> Self {
+    pub(crate) fn spawn(name: &str, create: impl Fn() -> R + Send + 'static) -> Self {
         Self(actor::spawn(name, move || ReconcilerActor(Rc::new(Mutex::new(create()))), Limits::default()))
     }
 
@@ -32,12 +32,13 @@ impl<R: Reconciler> Handle<R> {
     ///
     /// # Errors
     /// The pass failed or panicked.
-    pub async fn reconcile(&self, request: R::Request) -> anyhow::Result<R::Response> {
+    pub(crate) async fn reconcile(&self, request: R::Request) -> anyhow::Result<R::Response> {
         Ok(self.0.send(Reconcile::<R>(request)).await??)
     }
 
     /// Makes the actor panic, and waits until it has been recreated. For tests.
-    pub async fn inject_panic(&self) {
+    #[cfg(test)]
+    pub(crate) async fn inject_panic(&self) {
         self.0.inject_panic().await;
     }
 }

@@ -14,7 +14,7 @@ use crate::overlay::{self, Encapsulation};
 use crate::plan::{FamilyPlan, Settings, conflist, plan_families};
 use crate::table::Table;
 use crate::trace::SyncTracer;
-use crate::{Error, ipv4, routes, system, vxlan};
+use crate::{Error, routes, system, vxlan};
 
 /// The kernel disables IPv6 on an interface with a lower MTU.
 const MIN_IPV6_MTU: u32 = 1280;
@@ -23,9 +23,8 @@ const REQUIRED_PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopbac
 
 /// The only writer of the node's routes, masquerading rules and CNI configuration.
 #[derive(Debug)]
-pub struct Agent {
+pub(crate) struct Agent {
     settings: Settings,
-    cluster_cidrs: Vec<IpNet>,
     conf_dir: PathBuf,
     mtu: Option<u32>,
     encapsulation: Encapsulation,
@@ -39,7 +38,7 @@ pub struct Agent {
 impl Agent {
     /// An agent that has applied nothing yet. Without `mtu`, Pods get that of the node's interface.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         settings: Settings,
         conf_dir: PathBuf,
         mtu: Option<u32>,
@@ -47,26 +46,20 @@ impl Agent {
         trace_window: Duration,
     ) -> Self {
         let tables = Family::ALL.map(|family| (family, Table::new(family.nft_keyword(), &settings.name)));
-        let cluster_cidrs = settings.cluster_cidr.into_iter().map(ipv4::widen).collect();
         let (encapsulation, tracer) = (Encapsulation::default(), SyncTracer::new(trace_window));
-        Self { settings, cluster_cidrs, conf_dir, mtu, encapsulation, nodes, tracer, tables, applied: None }
-    }
-
-    /// Sets the cluster CIDR of each family that the agent may serve, in place of that of its settings.
-    #[must_use]
-    pub fn with_cluster_cidrs(self, cluster_cidrs: Vec<IpNet>) -> Self {
-        Self { cluster_cidrs, ..self }
+        Self { settings, conf_dir, mtu, encapsulation, nodes, tracer, tables, applied: None }
     }
 
     /// Sets when traffic to other nodes is encapsulated.
     #[must_use]
-    pub fn with_encapsulation(self, encapsulation: Encapsulation) -> Self {
+    pub(crate) fn with_encapsulation(self, encapsulation: Encapsulation) -> Self {
         Self { encapsulation, ..self }
     }
 
     /// Replaces the store of Nodes. For tests, whose stores are immutable.
+    #[cfg(test)]
     #[must_use]
-    pub fn with_nodes(self, nodes: Store<Node>) -> Self {
+    pub(crate) fn with_nodes(self, nodes: Store<Node>) -> Self {
         Self { nodes, ..self }
     }
 
@@ -74,12 +67,12 @@ impl Agent {
     ///
     /// # Errors
     /// The first step that failed. The other steps still run, except for writing the CNI configuration.
-    pub async fn sync(&mut self, triggers: &Triggers) -> Result<bool, Error> {
-        let Some(mut plans) = plan_families(&self.nodes.list(), &self.settings, &self.cluster_cidrs) else {
+    pub(crate) async fn sync(&mut self, triggers: &Triggers) -> Result<bool, Error> {
+        let Some(mut plans) = plan_families(&self.nodes.list(), &self.settings) else {
             return Ok(false);
         };
         // Unless `--cluster-cidr` asks for both families, a node without IPv6 keeps its IPv4 network.
-        if plans.len() > 1 && self.cluster_cidrs.is_empty() && !system::has_ipv6() {
+        if plans.len() > 1 && self.settings.cluster_cidrs.is_empty() && !system::has_ipv6() {
             plans.retain(|plan| plan.family() == Family::Ipv4);
             if self.applied.as_ref() != Some(&plans) {
                 tracing::warn!("ignoring the IPv6 Pod CIDR, because IPv6 is disabled on this node");
@@ -195,7 +188,7 @@ pub(crate) async fn remove_stale_config(dir: &Path, settings: &Settings) -> Resu
 ///
 /// # Errors
 /// The error names the first missing plugin.
-pub fn check_plugins(dir: &Path) -> Result<(), Error> {
+pub(crate) fn check_plugins(dir: &Path) -> Result<(), Error> {
     match REQUIRED_PLUGINS.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
         Some(missing) => Err(Error::NoPlugin(missing)),
         None => Ok(()),

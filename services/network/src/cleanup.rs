@@ -17,29 +17,27 @@ use crate::system::{NFT, RULE_COMMENT, iptables, run};
 use crate::table::Table;
 use crate::{Error, policy, routes, vxlan};
 
-pub use crate::compat::cleanup::*;
-
 /// libcni's cache of results.
-pub const RESULTS: &str = "/var/lib/cni/results";
+pub(crate) const RESULTS: &str = "/var/lib/cni/results";
 /// The name of an agent's table, before any instance suffix.
 const TABLE: &str = "trireme";
 
 /// The node's CNI directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CniDirs {
+pub(crate) struct CniDirs {
     /// CNI configurations.
-    pub conf_dir: PathBuf,
+    pub(crate) conf_dir: PathBuf,
     /// CNI plugins.
-    pub bin_dir: PathBuf,
+    pub(crate) bin_dir: PathBuf,
     /// libcni's cached results of attachments, usually [`RESULTS`].
-    pub results: PathBuf,
+    pub(crate) results: PathBuf,
 }
 
 /// Removes the network from the node.
 ///
 /// # Errors
 /// The first step that failed. The other steps still run.
-pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
+pub(crate) async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
     let mut outcome = Ok(());
     let mut collect_error = |result: Result<(), Error>| match result {
         Err(error) if outcome.is_ok() => outcome = Err(error),

@@ -9,10 +9,10 @@ use trireme_client::ClientArgs;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
+use crate::Error;
 use crate::agent::check_plugins;
 use crate::overlay::Encapsulation;
 use crate::plan::{Settings, parse_cidr};
-use crate::{Error, ipv4};
 
 /// The maximum length of a network interface's name.
 const MAX_INTERFACE_NAME_LEN: usize = 15;
@@ -69,17 +69,11 @@ pub struct Args {
 }
 
 impl Args {
-    /// The flags common to all services.
-    #[must_use]
-    pub fn common(&self) -> &CommonArgs {
-        &self.common
-    }
-
     /// Validates the flags and checks that the plugins are installed.
     ///
     /// # Errors
     /// The error names the invalid flag or the missing plugin.
-    pub fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         self.settings()?;
         if self.cleanup { Ok(()) } else { check_plugins(&self.cni_bin_dir) }
     }
@@ -88,12 +82,12 @@ impl Args {
     ///
     /// # Errors
     /// Neither is available.
-    pub fn node_name(&self) -> Result<String, Error> {
+    pub(crate) fn node_name(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 
     /// The ranges of `--cluster-cidr`, of which the first of each family applies.
-    pub(crate) fn cluster_cidrs(&self) -> Result<Vec<IpNet>, Error> {
+    fn cluster_cidrs(&self) -> Result<Vec<IpNet>, Error> {
         let values = self.cluster_cidr.iter().flat_map(|list| list.split(',')).map(str::trim);
         let parse = |value: &str| {
             let reason = "must be a CIDR (e.g. 10.244.0.0/16 or fd00:10:244::/56)".to_owned();
@@ -123,7 +117,7 @@ impl Args {
         Ok(Settings {
             bridge: check_name("bridge", &bridge, MAX_INTERFACE_NAME_LEN)?,
             name,
-            cluster_cidr: self.cluster_cidrs()?.into_iter().find_map(ipv4::narrow),
+            cluster_cidrs: self.cluster_cidrs()?,
             ipam_dir: self.ipam_dir.clone(),
             node_name: self.node_name()?,
         })
@@ -144,7 +138,7 @@ mod tests {
         assert_eq!((defaults.name.as_str(), defaults.bridge.as_str()), ("trireme", "trireme"));
         let instance = settings(&["--instance=0123456789abcdef", "--cluster-cidr=10.244.0.0/16,fd00::/56"]).unwrap();
         assert_eq!((instance.name.as_str(), instance.bridge.as_str()), ("trireme-0123456789abcdef", "trireme-0123456"));
-        assert_eq!(instance.cluster_cidr.unwrap().to_string(), "10.244.0.0/16");
+        assert_eq!(instance.cluster_cidrs, ["10.244.0.0/16", "fd00::/56"].map(|range| range.parse().unwrap()));
         assert!(settings(&["--bridge=a-name-that-is-too-long"]).is_err());
         assert!(settings(&["--instance=../x"]).is_err());
         assert!(settings(&["--cluster-cidr=10.244.0.0"]).is_err());

@@ -16,6 +16,6 @@ pub fn main() -> ExitCode {
         Ok(node) => node,
         Err(error) => return report_startup_error("network", &error.into()),
     };
-    let launcher = Launcher::new("network", args.common().clone()).instance(node);
-    launcher.run(|context| crate::run(args, context))
+    let launcher = Launcher::new("network", args.common.clone()).instance(node);
+    launcher.run(|context| crate::run::run(args, context))
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 /// An error of the network agent.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// A flag's value is malformed.
     #[error("--{flag}={value}: {reason}")]
     Flag {

@@ -16,28 +16,28 @@
 //! - Traffic is encapsulated only where a plain route cannot work, unless `--encapsulation` says otherwise
 //!   ([`overlay`]).
 
-pub mod actor;
-pub mod agent;
-pub mod cleanup;
+mod actor;
+mod agent;
+mod cleanup;
 mod cni;
-mod compat;
 mod config;
 mod entry;
 mod error;
 mod family;
 mod host_ports;
-mod ipv4;
-pub mod overlay;
-pub mod plan;
-pub mod policy;
+mod overlay;
+mod plan;
+mod policy;
 mod routes;
 mod run;
-pub mod system;
+mod system;
 mod table;
+#[cfg(test)]
+mod tests;
 mod trace;
 mod vxlan;
 
 pub use config::Args;
 pub use entry::main;
-pub use error::Error;
-pub use run::run;
+
+use error::Error;

@@ -6,20 +6,17 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use trireme_machinery::cidr::GATEWAY_LABEL;
 
 use crate::family::Family;
 use crate::plan::{FamilyPlan, internal_ip};
 
-/// Marks a Node as the gateway of the /24 or /64 that each of its InternalIPs is in. The value is the address at which
-/// nodes outside those subnets reach it, with `-` for each `:` of an IPv6 address. Kubelets cannot set labels with this
-/// prefix.
-pub const GATEWAY_LABEL: &str = "trireme.node-restriction.kubernetes.io/gateway";
 pub(crate) const VXLAN_PORT: u16 = 4789;
 pub(crate) const VXLAN_ID: u32 = 117;
 
 /// When traffic between nodes is encapsulated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Encapsulation {
+pub(crate) enum Encapsulation {
     /// Between nodes in different subnets.
     #[default]
     CrossSubnet,
@@ -184,12 +181,12 @@ mod tests {
         let settings = Settings {
             name: "trireme".to_owned(),
             bridge: "trireme".to_owned(),
-            cluster_cidr: None,
+            cluster_cidrs: Vec::new(),
             ipam_dir: "/".into(),
             node_name: name.to_owned(),
         };
         let links: Vec<IpNet> = links.iter().map(|link| link.parse().unwrap()).collect();
-        let paths = paths(&plan_families(&nodes, &settings, &[]).unwrap(), &nodes, &links, encapsulation);
+        let paths = paths(&plan_families(&nodes, &settings).unwrap(), &nodes, &links, encapsulation);
         let direct = paths.direct.iter().map(|route| (route, "via"));
         let tunnelled = paths.tunnels.iter().flat_map(|tunnel| &tunnel.routes).map(|route| (route, "vxlan"));
         let routes = direct.chain(tunnelled).filter(|((range, _), _)| family.has(range.addr()));

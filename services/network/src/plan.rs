@@ -8,28 +8,26 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
-use trireme_machinery::cidr::{self, Cidr};
+use trireme_machinery::cidr;
 
 use crate::family::Family;
-
-pub use crate::ipv4::plan::*;
 
 /// The newest version that Debian's plugins and containerd 1.6 support.
 const CNI_VERSION: &str = "1.0.0";
 
 /// The agent's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Name of the network and of the rules' table.
-    pub name: String,
+    pub(crate) name: String,
     /// Name of the bridge.
-    pub bridge: String,
-    /// The IPv4 cluster CIDR, if it is known. [`crate::agent::Agent::with_cluster_cidrs`] sets those of both families.
-    pub cluster_cidr: Option<Cidr>,
+    pub(crate) bridge: String,
+    /// The cluster CIDR of each family that the agent may serve; empty if they are unknown.
+    pub(crate) cluster_cidrs: Vec<IpNet>,
     /// Where host-local records the allocated addresses.
-    pub ipam_dir: PathBuf,
+    pub(crate) ipam_dir: PathBuf,
     /// This node.
-    pub node_name: String,
+    pub(crate) node_name: String,
 }
 
 /// This node's desired network in one IP family.
@@ -55,12 +53,9 @@ impl FamilyPlan {
 }
 
 /// Plans each family of this node's Pod CIDRs, in their order; `None` while it has none, or an invalid one. If there
-/// are `cluster_cidrs`, only their families are planned.
-pub(crate) fn plan_families(
-    nodes: &[Arc<Node>],
-    settings: &Settings,
-    cluster_cidrs: &[IpNet],
-) -> Option<Vec<FamilyPlan>> {
+/// are cluster CIDRs, only their families are planned.
+pub(crate) fn plan_families(nodes: &[Arc<Node>], settings: &Settings) -> Option<Vec<FamilyPlan>> {
+    let cluster_cidrs = &settings.cluster_cidrs;
     let local_node = nodes.iter().find(|node| name(node) == settings.node_name)?;
     let mut plans: Vec<FamilyPlan> = Vec::new();
     for family in pod_cidrs(local_node).map(|range| Family::of(range.addr())) {
@@ -83,7 +78,7 @@ pub(crate) fn plan_families(
 ///
 /// A node can set its own Pod CIDR when it registers, so each one is validated. A CIDR outside the cluster's, or one
 /// that is already in use, would divert other traffic to that node.
-pub(crate) fn plan_family(
+fn plan_family(
     nodes: &[Arc<Node>],
     settings: &Settings,
     family: Family,
@@ -234,10 +229,15 @@ mod tests {
         Settings {
             name: "trireme-a".to_owned(),
             bridge: "tri-a".to_owned(),
-            cluster_cidr: None,
+            cluster_cidrs: Vec::new(),
             ipam_dir: "/var/lib/cni/networks".into(),
             node_name: "n1".to_owned(),
         }
+    }
+
+    /// The plan of the first family, which is IPv4.
+    fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<FamilyPlan> {
+        plan_families(nodes, settings)?.into_iter().next()
     }
 
     #[test]
@@ -261,15 +261,16 @@ mod tests {
         let routes: Vec<_> = planned.routes.iter().map(|(range, via)| format!("{range} {via}")).collect();
         assert_eq!(routes, ["10.244.1.0/24 192.168.7.2"]);
         assert!(planned.rules.contains("elements = { 10.244.0.0/24, 10.244.1.0/24 }"), "{}", planned.rules);
-        let with_cidr = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
+        let with_cidr = Settings { cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()], ..settings() };
         assert!(plan(&nodes, &with_cidr).unwrap().rules.contains("elements = { 10.244.0.0/16 }"));
     }
 
     #[test]
     fn plans_the_nodes_families_that_the_cluster_cidr_has() {
         let families = |cluster_cidrs: &[&str]| {
-            let ranges: Vec<IpNet> = cluster_cidrs.iter().map(|range| range.parse().unwrap()).collect();
-            let plans = plan_families(&[node("n1", Some("10.244.0.0/24"), None)], &settings(), &ranges)?;
+            let cluster_cidrs = cluster_cidrs.iter().map(|range| range.parse().unwrap()).collect();
+            let plans =
+                plan_families(&[node("n1", Some("10.244.0.0/24"), None)], &Settings { cluster_cidrs, ..settings() })?;
             Some(plans.iter().map(FamilyPlan::family).collect::<Vec<_>>())
         };
         assert_eq!(families(&[]).unwrap(), Family::ALL);
@@ -281,11 +282,11 @@ mod tests {
     #[test]
     fn renders_the_cni_conflist() {
         let planned = plan(&[node("n1", Some("10.244.0.0/24"), None)], &settings()).unwrap();
-        let list = planned.conflist(&settings(), Some(1450));
+        let list = conflist(&[planned.pod_cidr], &settings(), Some(1450));
         assert_eq!(list["plugins"][0]["ipam"]["ranges"][0][0]["subnet"], "10.244.0.0/24");
         assert_eq!(list["plugins"][0]["mtu"], 1450);
         assert_eq!(list["plugins"][0]["bridge"], "tri-a");
-        assert!(planned.conflist(&settings(), None)["plugins"][0].get("mtu").is_none());
+        assert!(conflist(&[planned.pod_cidr], &settings(), None)["plugins"][0].get("mtu").is_none());
     }
 
     #[test]
@@ -305,7 +306,7 @@ mod tests {
             node_created_at("ours", "10.244.0.128/25", "192.168.7.6", "2026-01-03T00:00:00Z"),
             node_created_at("a-late", "10.244.1.0/25", "192.168.7.7", "2026-01-03T00:00:00Z"),
         ];
-        let with_cidr = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
+        let with_cidr = Settings { cluster_cidrs: vec!["10.244.0.0/16".parse().unwrap()], ..settings() };
         let planned = plan(&nodes, &with_cidr).unwrap();
         assert_eq!(planned.routes.keys().map(ToString::to_string).collect::<Vec<_>>(), ["10.244.1.0/24"]);
         let rejected: Vec<&str> = planned.refused.keys().map(String::as_str).collect();

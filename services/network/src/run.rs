@@ -24,8 +24,8 @@ const HEALTH_ADDRESS: &str = "127.0.0.1:10261";
 ///
 /// # Errors
 /// A flag is invalid, or the health endpoint's address is in use.
-pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
-    let (settings, cluster_cidrs) = (args.settings()?, args.cluster_cidrs()?);
+pub(crate) async fn run(args: Args, context: Context) -> anyhow::Result<()> {
+    let settings = args.settings()?;
     let dirs = CniDirs {
         conf_dir: args.cni_conf_dir.clone(),
         bin_dir: args.cni_bin_dir.clone(),
@@ -74,7 +74,6 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let store = nodes.store();
     let factory = move || {
         Agent::new(settings.clone(), cni_conf_dir.clone(), mtu, store.clone(), trace_window)
-            .with_cluster_cidrs(cluster_cidrs.clone())
             .with_encapsulation(encapsulation)
     };
     let agent = Handle::spawn("pod network", factory);

@@ -12,8 +12,6 @@ use tokio::process::Command;
 use crate::Error;
 use crate::family::Family;
 
-pub use crate::ipv4::system::*;
-
 /// Identifies the agent's iptables rules.
 pub(crate) const RULE_COMMENT: &str = "trireme pods";
 /// The prefix of the proxy's iptables chain names.
@@ -41,7 +39,7 @@ pub(crate) fn iptables(family: Family) -> Tool {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
+pub(crate) fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
     if std::fs::read_to_string(path).is_ok_and(|current| current == content) {
         return Ok(false);
     }
@@ -128,7 +126,7 @@ fn enable_sysctl(path: &str) -> Result<bool, Error> {
 ///
 /// # Errors
 /// nft failed; the table is then unchanged.
-pub async fn set_rules(script: &str) -> Result<(), Error> {
+pub(crate) async fn set_rules(script: &str) -> Result<(), Error> {
     run(NFT, &["-f", "-"], script).await.map(drop)
 }
 

@@ -84,7 +84,7 @@ fn ensure_device(netlink: &mut Netlink, device: &str, tunnel: &Tunnel, source: I
         }
         netlink.delete_link(device)?;
     }
-    netlink.add_vxlan(device, mac, mtu, Vxlan::new(VXLAN_ID, VXLAN_PORT, source))?;
+    netlink.add_vxlan(device, mac, mtu, Vxlan { id: VXLAN_ID, port: VXLAN_PORT, local: source })?;
     let link = netlink.link(device)?.index;
     tunnel.addresses.iter().try_for_each(|address| netlink.add_address(link, (*address).into()))?;
     netlink.set_up(device, true).map(|()| true)

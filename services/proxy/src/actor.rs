@@ -13,16 +13,16 @@ use crate::sync::Syncer;
 /// Owns the rules.
 ///
 /// The lock is never contended. It only lends the state to a handler's future, which cannot borrow from the actor.
-pub struct SyncActor(Rc<Mutex<Syncer>>);
+pub(crate) struct SyncActor(Rc<Mutex<Syncer>>);
 
 /// Brings the rules up to date, and returns the number of transactions.
 #[derive(Message)]
 #[rtype(result = "Result<usize, Error>")]
-pub struct SyncRules {
+pub(crate) struct SyncRules {
     /// The triggers of the sync: the causes of the events that led to it.
-    pub triggers: Triggers,
+    pub(crate) triggers: Triggers,
     /// Another process has changed the rules, so all are written again.
-    pub rewrite: bool,
+    pub(crate) rewrite: bool,
 }
 
 /// Returns whether the kernel still has the rules that were written last.
@@ -32,7 +32,7 @@ pub(crate) struct VerifyRules;
 
 impl SyncActor {
     /// Starts the actor. `create` runs on its thread, now and after each panic.
-    pub fn spawn(create: impl Fn() -> Syncer + Send + 'static) -> Address<Self> {
+    pub(crate) fn spawn(create: impl Fn() -> Syncer + Send + 'static) -> Address<Self> {
         actor::spawn("proxy sync", move || Self(Rc::new(Mutex::new(create()))), Limits::default())
     }
 }

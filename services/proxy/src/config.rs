@@ -96,17 +96,11 @@ pub struct Args {
 }
 
 impl Args {
-    /// The flags common to all services.
-    #[must_use]
-    pub fn common(&self) -> &CommonArgs {
-        &self.common
-    }
-
     /// Validates the flags.
     ///
     /// # Errors
     /// The error names the invalid flag.
-    pub fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         self.options(Family::Ipv4).map(drop)
     }
 
@@ -114,7 +108,7 @@ impl Args {
     ///
     /// # Errors
     /// Neither is available.
-    pub fn node_name(&self) -> Result<String, Error> {
+    pub(crate) fn node_name(&self) -> Result<String, Error> {
         Ok(trireme_service::node_name(self.hostname_override.as_deref())?)
     }
 

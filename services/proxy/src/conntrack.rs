@@ -11,8 +11,6 @@ use crate::model::{NodeView, Protocol, ServicePort};
 use crate::usable_endpoints::UsableEndpoints;
 use crate::{Error, tool};
 
-pub use crate::ipv4::conntrack::*;
-
 /// A conntrack entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {

@@ -19,6 +19,6 @@ pub fn main() -> ExitCode {
         Ok(node) => node,
         Err(error) => return report_startup_error("proxy", &error.into()),
     };
-    let launcher = Launcher::new("proxy", args.common().clone()).instance(node);
-    launcher.run(|context| crate::run(args, context))
+    let launcher = Launcher::new("proxy", args.common.clone()).instance(node);
+    launcher.run(|context| crate::run::run(args, context))
 }

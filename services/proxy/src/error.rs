@@ -2,7 +2,7 @@
 
 /// An error of the proxy.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The proxy mode is not supported.
     #[error("--proxy-mode={0} is not available: use nftables or iptables")]
     Mode(String),

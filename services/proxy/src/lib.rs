@@ -13,36 +13,35 @@
 //! - The rules stay when the process exits, so Services keep working. `--cleanup` removes them.
 //! - The proxy changes only its own table or chains, the jumps to those chains, and its Services' stale UDP entries.
 
-pub mod actor;
+mod actor;
 mod affinity;
 mod catalog;
-mod compat;
 mod config;
-pub mod conntrack;
+mod conntrack;
 mod entry;
 mod error;
 mod family;
 mod family_rules;
 mod health_check;
 mod iptables;
-mod ipv4;
 mod localhost;
 mod mode;
 mod model;
-pub mod nft;
-pub mod plan;
+mod nft;
+mod plan;
 mod programming_latency;
-pub mod ruleset;
+mod ruleset;
 mod run;
 mod schedule;
-pub mod sync;
+mod sync;
 mod tamper;
+#[cfg(test)]
+mod tests;
 mod tool;
 mod usable_endpoints;
 
 pub use config::Args;
 pub use entry::main;
-pub use error::Error;
-pub use ipv4::view;
-pub use mode::Mode;
-pub use run::run;
+
+use error::Error;
+use mode::Mode;

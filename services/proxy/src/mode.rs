@@ -12,7 +12,7 @@ use crate::{Error, affinity, iptables, nft, ruleset};
 
 /// The kernel interface that implements Services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// One nftables table.
     #[default]
     Nftables,

@@ -20,7 +20,7 @@ const TO_BE_DELETED_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// A transport protocol. It displays as nft and iptables spell it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// TCP.
     Tcp,
     /// UDP.
@@ -52,15 +52,15 @@ impl fmt::Display for Protocol {
 
 /// Identifies a service port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PortName {
+pub(crate) struct PortName {
     /// The Service's namespace.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// The Service's name.
-    pub service: String,
+    pub(crate) service: String,
     /// The port's name; empty if it has none.
-    pub port: String,
+    pub(crate) port: String,
     /// Its protocol.
-    pub protocol: Protocol,
+    pub(crate) protocol: Protocol,
 }
 
 /// One port of a Service, in one IP family.
@@ -92,17 +92,17 @@ pub(crate) struct ServicePort {
 
 /// One endpoint of a service port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// The endpoint accepts new connections.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// The endpoint can handle traffic, even if it is terminating.
-    pub serving: bool,
+    pub(crate) serving: bool,
     /// Its Pod is terminating.
-    pub terminating: bool,
+    pub(crate) terminating: bool,
     /// The endpoint is on this node.
-    pub local: bool,
+    pub(crate) local: bool,
     /// Its zone hints, if any.
-    pub zones: BTreeSet<String>,
+    pub(crate) zones: BTreeSet<String>,
 }
 
 /// The parts of this Node that the rules depend on.

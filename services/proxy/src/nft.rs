@@ -8,25 +8,15 @@ use tokio::process::{Child, Command};
 use crate::family::Family;
 use crate::{Error, tool};
 
-pub use crate::compat::nft::*;
-
 /// Runs a script as one transaction.
 ///
 /// # Errors
 /// nft cannot be run or rejects the script. None of the script is then applied.
-pub async fn transaction(script: &str) -> Result<(), Error> {
+pub(crate) async fn transaction(script: &str) -> Result<(), Error> {
     run(&["-f", "-"], script).await.map(drop)
 }
 
-/// Lists an IPv4 table without the state that traffic changes: counters and the elements of dynamic sets.
-///
-/// # Errors
-/// The table does not exist, or nft cannot be run.
-pub async fn listing(table: &str) -> Result<String, Error> {
-    list_table(Family::Ipv4, table).await
-}
-
-/// The [`listing`] of a table of either family.
+/// Lists a table without the state that traffic changes: counters and the elements of dynamic sets.
 pub(crate) async fn list_table(family: Family, table: &str) -> Result<String, Error> {
     let text = run(&["--stateless", "list", "table", family.nft_keyword(), table], "").await?;
     Ok(without_dynamic_elements(&text))
@@ -42,7 +32,7 @@ pub(crate) async fn has_table(table: &str) -> Result<bool, Error> {
     Ok(run(&["list", "tables"], "").await?.lines().any(|line| line.strip_prefix("table ") == Some(table)))
 }
 
-/// The number of rules and elements in a [`listing`].
+/// The number of rules and elements in the output of [`list_table`].
 pub(crate) fn count_entries(listing: &str) -> usize {
     let (mut size, mut in_chain, mut in_elements) = (0, false, false);
     for line in listing.lines().map(str::trim) {
@@ -63,7 +53,7 @@ pub(crate) fn count_entries(listing: &str) -> usize {
 ///
 /// # Errors
 /// nft cannot be run, or fails.
-pub async fn probe() -> Result<(), Error> {
+pub(crate) async fn probe() -> Result<(), Error> {
     run(&["list", "tables"], "").await.map(drop)
 }
 
@@ -133,7 +123,7 @@ fn without_dynamic_elements(listing: &str) -> String {
 
 /// Reports every transaction that touches the table of either family, including the proxy's own.
 #[derive(Debug)]
-pub struct Monitor {
+pub(crate) struct Monitor {
     lines: tokio::io::Lines<BufReader<tokio::process::ChildStdout>>,
     // Killed when this is dropped.
     _child: Child,
@@ -143,7 +133,7 @@ pub struct Monitor {
 
 /// An event of the [`Monitor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MonitorEvent {
+pub(crate) enum MonitorEvent {
     /// A transaction touched the table.
     Transaction,
     /// The monitor has stopped, or has missed transactions.
@@ -155,7 +145,7 @@ impl Monitor {
     ///
     /// # Errors
     /// nft cannot be run.
-    pub fn start(table: &str) -> Result<Self, Error> {
+    pub(crate) fn start(table: &str) -> Result<Self, Error> {
         let mut child = Command::new("nft")
             .args(["monitor"])
             .stdin(Stdio::null())
@@ -169,7 +159,7 @@ impl Monitor {
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub async fn next(&mut self) -> MonitorEvent {
+    pub(crate) async fn next(&mut self) -> MonitorEvent {
         loop {
             let line = match self.lines.next_line().await {
                 Ok(Some(line)) => line,

@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-pub use crate::ipv4::ruleset::*;
-
 /// The part of the table that depends on Services; the rest is fixed when the proxy starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ruleset {
+pub(crate) struct Ruleset {
     /// Rules by chain.
-    pub chains: BTreeMap<String, Vec<String>>,
+    pub(crate) chains: BTreeMap<String, Vec<String>>,
     /// Sets that traffic populates (session affinity), with their definitions.
-    pub dynamic_sets: BTreeMap<String, String>,
+    pub(crate) dynamic_sets: BTreeMap<String, String>,
     /// Elements by set or map: key, and value if it is a map.
-    pub elements: BTreeMap<&'static str, BTreeMap<String, String>>,
+    pub(crate) elements: BTreeMap<&'static str, BTreeMap<String, String>>,
 }
 
 impl Ruleset {

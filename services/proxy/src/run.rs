@@ -27,7 +27,7 @@ const SELECTOR: &str = "!service.kubernetes.io/service-proxy-name,!service.kuber
 ///
 /// # Errors
 /// A flag is invalid, the proxy mode does not work on this host, or the health endpoint's address is in use.
-pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let (mode, options) = (args.mode()?, args.all_options()?);
     if !args.unsupported_fields.is_empty() {
         tracing::warn!(fields = args.unsupported_fields.join(", "), "ignoring unsupported configuration fields");
@@ -111,8 +111,8 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         sync_period: args.nftables_sync_period,
     };
     let scheduler = Scheduler::spawn(dependencies, move || {
-        let syncer = Syncer::for_families(options.clone(), stores.clone(), args.trace_window, progress.clone());
-        syncer.with_mode(mode).with_health_checks(health_checks.clone())
+        let syncer = Syncer::new(mode, options.clone(), stores.clone(), args.trace_window, progress.clone());
+        syncer.with_health_checks(health_checks.clone())
     });
     scheduler_address.set(scheduler.clone())?;
     context.shutdown.cancelled().await;

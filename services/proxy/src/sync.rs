@@ -21,24 +21,22 @@ use crate::family_rules::FamilyRules;
 use crate::health_check::HealthChecks;
 use crate::model::NodeView;
 use crate::plan::RuleOptions;
-use crate::{Args, Error, Mode};
-
-pub use crate::compat::sync::*;
+use crate::{Error, Mode};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The objects that determine the rules.
 #[derive(Clone, Debug)]
-pub struct Stores {
+pub(crate) struct Stores {
     /// All Services.
-    pub services: Store<Service>,
+    pub(crate) services: Store<Service>,
     /// All EndpointSlices.
-    pub slices: Store<EndpointSlice>,
+    pub(crate) slices: Store<EndpointSlice>,
     /// This node, if it is registered.
-    pub nodes: Store<Node>,
+    pub(crate) nodes: Store<Node>,
     /// This node's name.
-    pub node_name: String,
+    pub(crate) node_name: String,
 }
 
 impl Stores {
@@ -50,7 +48,7 @@ impl Stores {
 
 /// Whether the rules are current, for the health endpoints.
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<ProgressState>>);
+pub(crate) struct Progress(Arc<Mutex<ProgressState>>);
 
 #[derive(Debug, Default)]
 struct ProgressState {
@@ -89,7 +87,7 @@ impl Progress {
     ///
     /// # Errors
     /// Returns the reason why the proxy is unhealthy.
-    pub fn check(&self, max_lag: Duration) -> Result<(), String> {
+    pub(crate) fn check(&self, max_lag: Duration) -> Result<(), String> {
         let state = self.0.lock();
         match state.waiting_since {
             Some(since) if since.elapsed() > max_lag => {
@@ -103,7 +101,7 @@ impl Progress {
 
 /// The only writer of the rules.
 #[derive(Debug)]
-pub struct Syncer {
+pub(crate) struct Syncer {
     mode: Mode,
     /// The families that the proxy serves.
     served: Vec<FamilyRules>,
@@ -121,7 +119,6 @@ pub struct Syncer {
     /// Until this is set, `health_checks` may hold those of an earlier syncer.
     checks_published: bool,
     handled: HandledIntents,
-    backoff: Backoff,
 }
 
 /// A transaction that has changed the rules of one family.
@@ -133,17 +130,10 @@ struct Written {
 }
 
 impl Syncer {
-    /// A syncer for the proxy's flags, whose first sync replaces whatever rules it finds.
-    ///
-    /// # Errors
-    /// A flag is invalid.
-    pub fn from_args(args: &Args, stores: Stores, progress: Progress) -> Result<Self, Error> {
-        Ok(Self::for_families(args.all_options()?, stores, args.trace_window, progress).with_mode(args.mode()?))
-    }
-
-    /// A syncer in nftables mode. It serves those of `families` that have a cluster CIDR or, if none has, those of the
-    /// Node's addresses.
-    pub(crate) fn for_families(
+    /// A syncer whose first sync replaces whatever rules it finds. It serves those of `families` that have a cluster CIDR
+    /// or, if none has, those of the Node's addresses.
+    pub(crate) fn new(
+        mode: Mode,
         families: Vec<RuleOptions>,
         stores: Stores,
         trace_window: Duration,
@@ -151,7 +141,7 @@ impl Syncer {
     ) -> Self {
         let (served, unserved): (Vec<_>, _) = families.into_iter().partition(|family| !family.cluster_cidrs.is_empty());
         Self {
-            mode: Mode::default(),
+            mode,
             follows_node: served.is_empty(),
             served: served.into_iter().map(FamilyRules::new).collect(),
             unserved,
@@ -163,20 +153,13 @@ impl Syncer {
             health_checks: watch::Sender::default(),
             checks_published: false,
             handled: HandledIntents::default(),
-            backoff: retry_backoff(),
         }
     }
 
-    /// Sets the proxy mode.
-    #[must_use]
-    pub fn with_mode(self, mode: Mode) -> Self {
-        let served = self.served.into_iter().map(|rules| FamilyRules::new(rules.options)).collect();
-        Self { mode, served, leftovers_removed: false, checks_published: false, ..self }
-    }
-
     /// Replaces the stores. For tests, whose stores are immutable.
+    #[cfg(test)]
     #[must_use]
-    pub fn with_stores(self, stores: Stores) -> Self {
+    pub(crate) fn with_stores(self, stores: Stores) -> Self {
         Self { stores, ..self }
     }
 
@@ -191,7 +174,7 @@ impl Syncer {
     }
 
     /// Makes the next sync write all rules, because another process has changed them.
-    pub fn force_rewrite(&mut self) {
+    pub(crate) fn force_rewrite(&mut self) {
         self.served.iter_mut().for_each(|rules| rules.applied = None);
     }
 
@@ -199,7 +182,7 @@ impl Syncer {
     ///
     /// # Errors
     /// The kernel rejected the rules, or the mode's tools cannot be run. The other family is still synced.
-    pub async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
+    pub(crate) async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
         let started = Instant::now();
 
         // The catalog knows which Services have changed since the last sync. Without one, all are planned again.
@@ -252,7 +235,6 @@ impl Syncer {
 
         let removals = self.remove_leftovers().await;
         self.progress.mark_synced(self.served.iter().map(|rules| rules.options.family).collect());
-        self.backoff.reset();
 
         self.record_listings(&written).await;
         Ok(written.len() + removals)
@@ -321,18 +303,13 @@ impl Syncer {
 
     /// Whether the kernel still has the rules that it had after the last change. The first call after an incremental
     /// change can only compare the number of rules and elements.
-    pub async fn verify(&mut self) -> bool {
+    pub(crate) async fn verify(&mut self) -> bool {
         self.remove_leftovers().await;
         let mut is_intact = !self.served.is_empty();
         for rules in &mut self.served {
             is_intact &= rules.verify(self.mode).await;
         }
         is_intact
-    }
-
-    /// The backoff after another failure.
-    pub fn next_delay(&mut self) -> Duration {
-        self.backoff.next_delay()
     }
 
     fn span(&self, triggers: &Triggers) -> tracing::Span {

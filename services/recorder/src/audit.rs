@@ -10,9 +10,6 @@ use trireme_machinery::gvk::GroupResource;
 
 use trireme_history::{AuditRecord, Origin};
 
-/// The `--audit-policy-file` for API servers that send to the recorder.
-pub const AUDIT_POLICY: &str = include_str!("../../../crates/lifecycle/src/converge/audit-policy.yaml");
-
 #[derive(Deserialize)]
 struct EventList {
     items: Vec<Event>,

@@ -15,7 +15,7 @@ use url::Url;
 /// Records changes, Events, audit records and spans, and serves their history.
 #[derive(Debug, Parser)]
 #[command(name = "trireme-recorder", version)]
-pub(crate) struct Args {
+pub struct Args {
     #[command(flatten)]
     pub(crate) common: CommonArgs,
     #[command(flatten)]

@@ -31,10 +31,5 @@ mod run;
 mod traces;
 mod writer;
 
-/// The paths and responses of the API.
-pub mod model {
-    pub use trireme_history::*;
-}
-
-pub use audit::AUDIT_POLICY;
+pub use config::Args;
 pub use run::main;

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use trireme_aggregation::{FrontProxy, Listener};
-use trireme_client::backoff::Backoff;
 use trireme_client::{Client, Config};
 use trireme_database::Database;
+use trireme_service::backoff::Backoff;
 use trireme_service::health::{Flag, Scope};
 use trireme_service::tls::CaBundle;
 use trireme_service::{Context, Launcher, report_startup_error};

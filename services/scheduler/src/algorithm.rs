@@ -16,18 +16,18 @@ use crate::snapshot::Snapshot;
 const MIN_FEASIBLE_NODES: usize = 100;
 
 /// Chooses among nodes with equal scores.
-pub trait TieBreak: Send {
+pub(crate) trait TieBreak: Send {
     /// A number below `count`.
     fn pick(&mut self, count: usize) -> usize;
 }
 
 /// Chooses at random.
 #[derive(Debug, Default)]
-pub struct AtRandom;
+pub(crate) struct AtRandom;
 
 /// Chooses the first; for tests.
 #[derive(Debug, Default)]
-pub struct First;
+pub(crate) struct First;
 
 impl TieBreak for AtRandom {
     fn pick(&mut self, count: usize) -> usize {
@@ -43,16 +43,16 @@ impl TieBreak for First {
 
 /// The nodes that a pod can run on.
 #[derive(Debug)]
-pub struct Feasible<'a> {
+pub(crate) struct Feasible<'a> {
     /// The nodes; never empty.
-    pub nodes: Vec<&'a NodeInfo>,
+    pub(crate) nodes: Vec<&'a NodeInfo>,
     /// How many nodes were evaluated.
-    pub evaluated: usize,
+    pub(crate) evaluated: usize,
 }
 
-/// Finds the nodes that the Pod can run on. The search begins at `start`, and advances it when only part of a large
-/// cluster is evaluated, so that all nodes get a turn.
-pub fn filter<'a>(
+/// Runs PreFilter and Filter for one Pod.
+#[cfg(test)]
+pub(crate) fn filter<'a>(
     profile: &Profile,
     input: SchedulingInput<'a>,
     start: &mut usize,
@@ -61,7 +61,7 @@ pub fn filter<'a>(
 }
 
 /// The state that the filter plugins have computed for one attempt to schedule a Pod.
-pub struct CycleState<'a> {
+pub(crate) struct CycleState<'a> {
     snapshot: &'a Snapshot,
     checks: Vec<PluginCheck<'a>>,
     /// The only nodes worth checking, and the plugins that narrowed them down.
@@ -78,7 +78,7 @@ struct PluginCheck<'a> {
 
 impl<'a> CycleState<'a> {
     /// Runs PreFilter. Fails if a plugin rules out every node.
-    pub fn new(profile: &Profile, input: SchedulingInput<'a>) -> Result<Self, Box<Unschedulable>> {
+    pub(crate) fn new(profile: &Profile, input: SchedulingInput<'a>) -> Result<Self, Box<Unschedulable>> {
         let snapshot = input.snapshot;
         let mut state = Self { snapshot, checks: Vec::new(), node_names: None, narrowed_by: Vec::new() };
         for filter in &profile.filters {
@@ -94,7 +94,7 @@ impl<'a> CycleState<'a> {
                     check
                 }
                 Prepared::Refuse(reason) => {
-                    let nodes = snapshot.iter_nodes().len();
+                    let nodes = snapshot.nodes().len();
                     return Err(Box::new(Unschedulable::rejected_in_pre_filter(nodes, reason, filter.name())));
                 }
             };
@@ -108,19 +108,21 @@ impl<'a> CycleState<'a> {
         Ok(state)
     }
 
-    /// Runs Filter; see [`filter`].
-    pub fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
+    /// Like [`Self::filter_with_cache`], without earlier results.
+    #[cfg(test)]
+    pub(crate) fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
         self.filter_with_cache(&mut NodeResults::default(), start)
     }
 
-    /// Like [`Self::filter`], with the results of earlier Pods of the same signature.
+    /// Finds the nodes that the Pod can run on, with the results of earlier Pods of the same signature. The search begins
+    /// at `start`, and advances it when only part of a large cluster is evaluated, so that all nodes get a turn.
     pub(crate) fn filter_with_cache(
         &self,
         results: &mut NodeResults,
         start: &mut usize,
     ) -> Result<Feasible<'a>, Box<Unschedulable>> {
         match &self.node_names {
-            None => self.search(self.snapshot.iter_nodes(), results, start),
+            None => self.search(self.snapshot.nodes(), results, start),
             Some(names) => {
                 let nodes: Vec<_> = names.iter().filter_map(|name| self.snapshot.node(name)).collect();
                 self.search(nodes.iter().copied(), results, start)
@@ -167,11 +169,7 @@ impl<'a> CycleState<'a> {
                 self.checks.iter().find_map(|entry| Some((entry.plugin, entry.check.check(node).err()?)))?;
             Some((node.name().to_owned(), rejection))
         });
-        Box::new(Unschedulable::no_feasible_node(
-            self.snapshot.iter_nodes().len(),
-            rejected.collect(),
-            &self.narrowed_by,
-        ))
+        Box::new(Unschedulable::no_feasible_node(self.snapshot.nodes().len(), rejected.collect(), &self.narrowed_by))
     }
 
     /// Runs Filter on one node of the snapshot.
@@ -201,7 +199,7 @@ impl<'a> CycleState<'a> {
     }
 
     /// The reservations that the plugins need on the chosen node.
-    pub fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
+    pub(crate) fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
         self.checks.iter().filter_map(|entry| entry.check.reserve(node)).collect()
     }
 }
@@ -212,13 +210,14 @@ fn passes(checks: &[&PluginCheck<'_>], node: &NodeInfo) -> bool {
 }
 
 /// Selects the node with the highest score.
-pub fn score<'a>(
+pub(crate) fn score<'a>(
     profile: &Profile,
     input: SchedulingInput<'a>,
     feasible: &[&'a NodeInfo],
     tie_breaker: &mut dyn TieBreak,
 ) -> &'a NodeInfo {
-    feasible[select_best(&totals(profile, input, feasible), tie_breaker)]
+    let totals = total_scores(&mut NodeResults::default(), profile, input, feasible);
+    feasible[select_best(&totals, tie_breaker)]
 }
 
 /// The position of the highest total.
@@ -229,13 +228,8 @@ pub(crate) fn select_best(totals: &[i64], tie_breaker: &mut dyn TieBreak) -> usi
     tied.nth(tie_breaker.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
 }
 
-/// The weighted sums of the scores.
-pub fn totals<'a>(profile: &Profile, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Vec<i64> {
-    total_scores_with_cache(&mut NodeResults::default(), profile, input, feasible)
-}
-
-/// Like [`totals`], with the results of earlier Pods of the same signature.
-pub(crate) fn total_scores_with_cache<'a>(
+/// The weighted sums of the scores, with the results of earlier Pods of the same signature.
+pub(crate) fn total_scores<'a>(
     results: &mut NodeResults,
     profile: &Profile,
     input: SchedulingInput<'a>,

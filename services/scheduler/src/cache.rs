@@ -14,7 +14,7 @@ use crate::snapshot::Snapshot;
 
 /// The scheduler's view of the cluster.
 #[derive(Debug, Default)]
-pub struct Cache {
+pub(crate) struct Cache {
     snapshot: Snapshot,
     /// Pods by UID, including those on unknown nodes.
     pods: HashMap<String, PodState>,
@@ -35,7 +35,7 @@ struct PodState {
 
 impl Cache {
     /// Adds or updates a node.
-    pub fn set_node(&mut self, node: Arc<Node>) {
+    pub(crate) fn set_node(&mut self, node: Arc<Node>) {
         let mut info = NodeInfo::new(node);
         match self.snapshot.node(info.name()) {
             Some(existing) => existing.pods().iter().for_each(|pod| info.add_pod(pod.clone())),
@@ -54,37 +54,37 @@ impl Cache {
     }
 
     /// Removes a node.
-    pub fn remove_node(&mut self, name: &str) {
+    pub(crate) fn remove_node(&mut self, name: &str) {
         if let Some(node) = self.snapshot.remove_node(name) {
             self.orphans.extend(node.pods().iter().map(|pod| (name.to_owned(), pod.uid().to_owned())));
         }
     }
 
     /// The cached node.
-    pub fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
+    pub(crate) fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
         self.snapshot.node(name)
     }
 
     /// Adds or updates a bound Pod, which may have been assumed.
-    pub fn set_pod(&mut self, pod: Arc<PodInfo>) {
+    pub(crate) fn set_pod(&mut self, pod: Arc<PodInfo>) {
         let node = pod.node_name().to_owned();
         self.insert_pod(pod, node, false);
     }
 
     /// Counts a Pod against a node while its binding is in flight.
-    pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) {
+    pub(crate) fn assume(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.insert_pod(pod, node.to_owned(), true);
     }
 
     /// Removes an assumed Pod after its binding has failed. A Pod that was seen bound meanwhile stays.
-    pub fn forget(&mut self, uid: &str) {
+    pub(crate) fn forget(&mut self, uid: &str) {
         if self.pods.get(uid).is_some_and(|state| state.assumed) {
             self.remove_pod(uid);
         }
     }
 
     /// Removes all assumed Pods, because another scheduler has taken over.
-    pub fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         let assumed: Vec<String> =
             self.pods.iter().filter(|(_, state)| state.assumed).map(|(uid, _)| uid.clone()).collect();
         assumed.iter().for_each(|uid| {
@@ -93,27 +93,27 @@ impl Cache {
     }
 
     /// Whether a pod is assumed.
-    pub fn is_assumed(&self, uid: &str) -> bool {
+    pub(crate) fn is_assumed(&self, uid: &str) -> bool {
         self.pods.get(uid).is_some_and(|state| state.assumed)
     }
 
     /// A bound or assumed pod.
-    pub fn pod(&self, uid: &str) -> Option<&Arc<PodInfo>> {
+    pub(crate) fn pod(&self, uid: &str) -> Option<&Arc<PodInfo>> {
         self.pods.get(uid).map(|state| &state.pod)
     }
 
     /// Reserves the node's resources for a preempting Pod against Pods of equal or lower priority.
-    pub fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
+    pub(crate) fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.nominated.insert(pod.uid().to_owned(), (pod, node.to_owned()));
     }
 
     /// Removes a Pod's nomination.
-    pub fn unnominate(&mut self, uid: &str) {
+    pub(crate) fn unnominate(&mut self, uid: &str) {
         self.nominated.remove(uid);
     }
 
     /// Removes a Pod.
-    pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
+    pub(crate) fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let state = self.pods.remove(uid)?;
         if !self.snapshot.remove_pod(&state.node, &state.pod) {
             self.orphans.remove(&(state.node, uid.to_owned()));
@@ -130,22 +130,22 @@ impl Cache {
     }
 
     /// Records a namespace's labels.
-    pub fn set_namespace(&mut self, name: &str, labels: Option<&LabelMap>) {
+    pub(crate) fn set_namespace(&mut self, name: &str, labels: Option<&LabelMap>) {
         self.snapshot.set_namespace(name, Some(labels.cloned().unwrap_or_default()));
     }
 
     /// Removes a namespace.
-    pub fn remove_namespace(&mut self, name: &str) {
+    pub(crate) fn remove_namespace(&mut self, name: &str) {
         self.snapshot.set_namespace(name, None);
     }
 
     /// The storage objects.
-    pub fn storage(&self) -> &Storage {
+    pub(crate) fn storage(&self) -> &Storage {
         self.snapshot.storage()
     }
 
     /// Mutable access to the storage objects. This copies them if a snapshot is still alive.
-    pub fn storage_mut(&mut self) -> &mut Storage {
+    pub(crate) fn storage_mut(&mut self) -> &mut Storage {
         self.snapshot.storage_mut()
     }
 
@@ -157,9 +157,9 @@ impl Cache {
         self.snapshot.devices_mut()
     }
 
-    /// A snapshot in which nominated Pods of equal or higher priority count against their nodes. If there are any, this
-    /// copies the cluster; [`Self::with_snapshot_for`] does not.
-    pub fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
+    /// A copy of the snapshot that [`Self::with_snapshot_for`] shows.
+    #[cfg(test)]
+    pub(crate) fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
         let mut snapshot = self.snapshot();
         for (other, node) in self.nominated_ahead_of(pod) {
             snapshot.add_pod(&node, &other);
@@ -167,8 +167,8 @@ impl Cache {
         snapshot
     }
 
-    /// Calls `read` with what [`Self::snapshot_for`] would return.
-    pub fn with_snapshot_for<T>(&mut self, pod: &PodInfo, read: impl FnOnce(&Snapshot) -> T) -> T {
+    /// Calls `read` with a snapshot in which nominated Pods of equal or higher priority count against their nodes.
+    pub(crate) fn with_snapshot_for<T>(&mut self, pod: &PodInfo, read: impl FnOnce(&Snapshot) -> T) -> T {
         let nominated = self.nominated_ahead_of(pod);
         for (other, node) in &nominated {
             self.snapshot.add_pod(node, other);
@@ -189,7 +189,8 @@ impl Cache {
     }
 
     /// A snapshot of the cluster. The next change copies the cluster if the snapshot is still alive.
-    pub fn snapshot(&self) -> Snapshot {
+    #[cfg(test)]
+    pub(crate) fn snapshot(&self) -> Snapshot {
         self.snapshot.clone()
     }
 
@@ -210,7 +211,7 @@ mod tests {
     fn nodes_are_listed_by_name_through_every_change() {
         let mut cache = Cache::default();
         let listed = |snapshot: &Snapshot| -> Vec<String> {
-            snapshot.nodes().iter().map(|node| format!("{}{}", node.name(), node.pods().len())).collect()
+            snapshot.nodes().map(|node| format!("{}{}", node.name(), node.pods().len())).collect()
         };
         ["c", "d", "a", "b"].into_iter().for_each(|name| cache.set_node(node(name).build()));
         assert_eq!(listed(&cache.snapshot()), ["a0", "b0", "c0", "d0"]);
@@ -218,7 +219,8 @@ mod tests {
         assert_eq!(listed(&cache.snapshot()), ["a0", "b0", "d0"]);
         cache.set_pod(pod("p").on_node("b").info());
         assert_eq!(listed(&cache.snapshot()), ["a0", "b1", "d0"]);
-        let reversed = cache.snapshot().nodes().iter().rev().cloned().collect();
+        let mut reversed = Vec::from_iter(cache.snapshot().nodes().cloned());
+        reversed.reverse();
         assert_eq!(listed(&Snapshot::new(reversed, Arc::default())), ["d0", "b1", "a0"]);
     }
 
@@ -264,6 +266,6 @@ mod tests {
         cache.set_node(node("n1").label("a", "b").build());
         assert_eq!(cache.snapshot().node("n1").unwrap().requested().milli_cpu, 2000);
         cache.remove_node("n1");
-        assert!(cache.snapshot().nodes().is_empty());
+        assert!(cache.snapshot().nodes().next().is_none());
     }
 }

@@ -1,5 +1,6 @@
 //! The scheduler's flags.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use trireme_client::ClientArgs;
@@ -11,29 +12,36 @@ use trireme_service::CommonArgs;
 pub struct Config {
     /// Flags that all services share.
     #[command(flatten)]
-    pub common: CommonArgs,
+    pub(crate) common: CommonArgs,
     /// The connection to the API server.
     #[command(flatten)]
-    pub client: ClientArgs,
+    pub(crate) client: ClientArgs,
     /// Ignored: leader election is always enabled.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = clap::ArgAction::Set)]
-    pub leader_elect: bool,
+    pub(crate) leader_elect: bool,
     /// Duration of the leader's lease: how long after its last renewal another scheduler takes over.
-    #[arg(long = "lease-duration", visible_alias = "claim-duration", value_name = "DURATION", default_value = "10s",
+    #[arg(long, value_name = "DURATION", default_value = "10s",
         value_parser = trireme_service::args::parse_duration)]
-    pub claim_duration: Duration,
+    pub(crate) lease_duration: Duration,
     /// The listener for the health and metrics endpoints.
     #[command(flatten)]
-    pub serving: trireme_service::ServingArgs,
+    pub(crate) serving: trireme_service::ServingArgs,
     /// Port for the health and metrics endpoints; 0 disables them.
     #[arg(long, value_name = "PORT", default_value_t = 10259)]
-    pub secure_port: u16,
+    pub(crate) secure_port: u16,
     /// Schedule the Pods with this spec.schedulerName.
     #[arg(long, value_name = "NAME", default_value = "default-scheduler")]
-    pub scheduler_name: String,
+    pub(crate) scheduler_name: String,
     /// Maximum age of a write whose trace a scheduling attempt joins; an older one is only linked.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = trireme_service::args::parse_duration)]
-    pub trace_window: Duration,
+    pub(crate) trace_window: Duration,
+    /// Address at which Pods can scrape the metrics while a monitoring Service selects this component; 0.0.0.0 uses the
+    /// source address of the default route. Without it, such a Service does not find this instance.
+    #[arg(long, value_name = "IP")]
+    pub(crate) metrics_advertise_address: Option<IpAddr>,
+    /// Grow NodePools for unschedulable Pods, and shrink them by their idle nodes.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) node_pools: Option<bool>,
 }
 
 #[cfg(test)]
@@ -49,10 +57,10 @@ mod tests {
             "--leader-elect=false",
             "--secure-port=0",
             "--kubeconfig=f",
-            "--claim-duration=5s",
+            "--lease-duration=5s",
         ]);
         assert!(!config.leader_elect);
-        assert_eq!(config.claim_duration, Duration::from_secs(5));
+        assert_eq!(config.lease_duration, Duration::from_secs(5));
         assert!(Config::parse_from(["x", "--leader-elect"]).leader_elect);
     }
 

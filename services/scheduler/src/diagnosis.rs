@@ -7,19 +7,19 @@ use crate::framework::Rejection;
 
 /// Why a Pod is unschedulable.
 #[derive(Debug, Clone, Default)]
-pub struct Unschedulable {
+pub(crate) struct Unschedulable {
     /// How many nodes there are.
-    pub nodes: usize,
+    pub(crate) nodes: usize,
     /// The reason for rejecting all nodes, if it does not depend on the node.
-    pub refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
     /// Why each evaluated node was rejected, by name.
-    pub rejections: BTreeMap<String, Rejection>,
+    pub(crate) rejections: BTreeMap<String, Rejection>,
     /// Why the remaining nodes were not evaluated.
-    pub absent: Option<String>,
+    pub(crate) absent: Option<String>,
     /// The plugins that rejected the Pod. An event that helps one of them requeues it.
-    pub plugins: BTreeSet<&'static str>,
+    pub(crate) plugins: BTreeSet<&'static str>,
     /// The outcome of preemption, as text.
-    pub preemption: String,
+    pub(crate) preemption: String,
 }
 
 // === impl Unschedulable ===
@@ -45,7 +45,7 @@ impl Unschedulable {
     }
 
     /// Whether there is no node at all.
-    pub fn no_nodes(&self) -> bool {
+    pub(crate) fn no_nodes(&self) -> bool {
         self.nodes == 0
     }
 

@@ -2,7 +2,7 @@
 
 /// Startup errors.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The client configuration is invalid.
     #[error(transparent)]
     Client(#[from] trireme_client::Error),

@@ -16,39 +16,37 @@ use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::Snapshot;
 
-pub use crate::compat::framework::*;
-
 /// The highest normalized score.
-pub const MAX_SCORE: i64 = 100;
+pub(crate) const MAX_SCORE: i64 = 100;
 
 /// The input of one scheduling attempt.
 #[derive(Debug, Clone, Copy)]
-pub struct SchedulingInput<'a> {
+pub(crate) struct SchedulingInput<'a> {
     /// The pod.
-    pub pod: &'a PodInfo,
+    pub(crate) pod: &'a PodInfo,
     /// The cluster.
-    pub snapshot: &'a Snapshot,
+    pub(crate) snapshot: &'a Snapshot,
     /// Selects the Pod's sibling replicas: the Pods of its Services and of its controller.
-    pub replicas: &'a Selector,
+    pub(crate) replicas: &'a Selector,
 }
 
 /// Why a pod can't run on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rejection {
+pub(crate) struct Rejection {
     /// The reasons, for the Pod's condition and Event.
-    pub reasons: Vec<String>,
+    pub(crate) reasons: Vec<String>,
     /// Whether preempting other Pods could make the node feasible.
-    pub preemptible: bool,
+    pub(crate) preemptible: bool,
 }
 
 impl Rejection {
     /// A rejection that preemption cannot resolve.
-    pub fn unresolvable(reason: impl Into<String>) -> Self {
+    pub(crate) fn unresolvable(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: false }
     }
 
     /// A rejection that preemption may resolve.
-    pub fn preemptible(reason: impl Into<String>) -> Self {
+    pub(crate) fn preemptible(reason: impl Into<String>) -> Self {
         Self { reasons: vec![reason.into()], preemptible: true }
     }
 }
@@ -77,7 +75,7 @@ impl From<Violation> for Rejection {
 }
 
 /// The result of a filter's preparation.
-pub enum Prepared<'a> {
+pub(crate) enum Prepared<'a> {
     /// Every node passes.
     Skip,
     /// Each node must be checked.
@@ -89,7 +87,7 @@ pub enum Prepared<'a> {
 }
 
 /// Filters nodes for one Pod.
-pub trait Check {
+pub(crate) trait Check {
     /// Whether the pod can run on this node of the snapshot.
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection>;
 
@@ -123,7 +121,7 @@ pub trait Check {
 }
 
 /// Resources that a plugin reserves for a Pod, from the choice of its node until it is bound.
-pub trait Reservation: Send + Sync {
+pub(crate) trait Reservation: Send + Sync {
     /// The plugin's name.
     fn plugin(&self) -> &'static str;
 
@@ -150,11 +148,11 @@ pub trait Reservation: Send + Sync {
 }
 
 /// The writes of [`Reservation::pre_bind`].
-pub type PreBind = Pin<Box<dyn Future<Output = Result<(), trireme_client::Error>> + Send>>;
+pub(crate) type PreBind = Pin<Box<dyn Future<Output = Result<(), trireme_client::Error>> + Send>>;
 
 /// The verdict of [`Reservation::permit`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Permit {
+pub(crate) enum Permit {
     /// Bind the Pod.
     Allow,
     /// Keep its resources reserved and check again later.
@@ -164,7 +162,7 @@ pub enum Permit {
 }
 
 /// A filter plugin: decides on which nodes a Pod can run.
-pub trait Filter: Send + Sync {
+pub(crate) trait Filter: Send + Sync {
     /// The plugin's name in Kubernetes.
     fn name(&self) -> &'static str;
 
@@ -193,7 +191,7 @@ pub trait Filter: Send + Sync {
 }
 
 /// Scores nodes for one Pod.
-pub trait Scorer {
+pub(crate) trait Scorer {
     /// The node's raw score.
     fn rate(&self, node: &NodeInfo) -> i64;
 
@@ -202,8 +200,9 @@ pub trait Scorer {
 }
 
 /// A score plugin: ranks the feasible nodes.
-pub trait Score: Send + Sync {
+pub(crate) trait Score: Send + Sync {
     /// The plugin's name in Kubernetes.
+    #[cfg_attr(not(test), expect(dead_code, reason = "tests select plugins by it"))]
     fn name(&self) -> &'static str;
 
     /// Like [`Filter::is_node_local`], for the raw score.
@@ -216,7 +215,7 @@ pub trait Score: Send + Sync {
 }
 
 /// Scales scores so that the highest is [`MAX_SCORE`]; reversed, the highest becomes 0.
-pub fn normalize_to_max(scores: &mut [i64], reversed: bool) {
+pub(crate) fn normalize_to_max(scores: &mut [i64], reversed: bool) {
     let max = scores.iter().copied().max().unwrap_or_default();
     for score in scores {
         let scaled = if max == 0 { 0 } else { MAX_SCORE * *score / max };

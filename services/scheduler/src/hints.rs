@@ -10,7 +10,7 @@ use crate::model::{NodeInfo, PodInfo};
 
 /// A change of a node or a Pod.
 #[derive(Debug, Clone)]
-pub enum ClusterEvent {
+pub(crate) enum ClusterEvent {
     /// A node was added (`old` is `None`), or changed in a way that affects scheduling.
     Node {
         /// The previous version.
@@ -47,8 +47,7 @@ pub enum ClusterEvent {
 
 /// A storage object was created, changed or deleted.
 #[derive(Debug, Clone)]
-#[allow(missing_docs, reason = "each variant is named after its kind")]
-pub enum StorageEvent {
+pub(crate) enum StorageEvent {
     Claim(Change<PersistentVolumeClaim>),
     Volume(Change<PersistentVolume>),
     Class(Change<StorageClass>),
@@ -62,7 +61,7 @@ pub enum StorageEvent {
 
 impl ClusterEvent {
     /// The event for an added or updated node; `None` if the change does not affect scheduling.
-    pub fn node(old: Option<&Arc<NodeInfo>>, new: &Arc<Node>) -> Option<Self> {
+    pub(crate) fn node(old: Option<&Arc<NodeInfo>>, new: &Arc<Node>) -> Option<Self> {
         let new = Arc::new(NodeInfo::new(new.clone()));
         if let Some(old) = old
             && old.allocatable == new.allocatable
@@ -77,12 +76,12 @@ impl ClusterEvent {
     }
 
     /// Whether a node was added or its labels changed.
-    pub fn changes_node_labels(&self) -> bool {
+    pub(crate) fn changes_node_labels(&self) -> bool {
         matches!(self, Self::Node { old, new } if old.as_ref().is_none_or(|old| old.labels() != new.labels()))
     }
 
     /// Whether a node was added.
-    pub fn is_new_node(&self) -> bool {
+    pub(crate) fn is_new_node(&self) -> bool {
         matches!(self, Self::Node { old: None, .. })
     }
 }

@@ -21,50 +21,42 @@
 //!
 //! Not implemented: extenders, profiles, resizing in place.
 
-pub mod algorithm;
+mod algorithm;
 mod autoscaler;
-pub mod cache;
-mod compat;
+mod cache;
 mod config;
 mod devices;
-pub mod diagnosis;
+mod diagnosis;
 mod driver;
 mod entry;
 mod equivalence;
 mod error;
-pub mod framework;
-pub mod hints;
+mod framework;
+mod hints;
 #[cfg(test)]
 mod incremental_tests;
 mod lru;
-pub mod model;
-pub mod plugins;
-pub mod preemption;
-pub mod queue;
-pub mod snapshot;
+mod model;
+mod plugins;
+mod preemption;
+mod queue;
+#[cfg(test)]
+mod scenario_tests;
+mod snapshot;
 #[cfg(test)]
 mod testing;
 
 pub use config::Config;
 pub use entry::main;
-pub use error::Error;
 
+use error::Error;
 use trireme_client::{Client, Clock, ShardLease, Tasks, delegation, leases};
-use trireme_monitoring::Publisher;
+use trireme_monitoring::{Component, Publisher};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
 /// Runs the scheduler until shutdown.
-pub async fn run(context: Context, config: Config) -> Result<(), Error> {
-    run_with(context, config, None, false).await
-}
-
-async fn run_with(
-    context: Context,
-    config: Config,
-    publisher: Option<Publisher>,
-    sizes_pools: bool,
-) -> Result<(), Error> {
+async fn run(context: Context, config: Config) -> Result<(), Error> {
     let client = Client::new(trireme_client::Config::from_args(&config.client, "kube-scheduler")?)?;
     let tasks = Tasks::from(context.tasks.clone());
     client.record_spans(&tasks);
@@ -73,10 +65,12 @@ async fn run_with(
     reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;
     context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
-    publisher.into_iter().for_each(|publisher| publisher.start(&context, &client));
+    if let Some(address) = config.metrics_advertise_address {
+        Publisher::new(Component::SCHEDULER, address).start(&context, &client);
+    }
 
     let host_name = trireme_service::hostname()?;
-    let settings = leases::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);
+    let settings = leases::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.lease_duration);
     let lease = ShardLease::start(&client, settings, &tasks);
     let _scheduler = driver::Scheduler::start(driver::Dependencies {
         client: client.clone(),
@@ -85,7 +79,7 @@ async fn run_with(
         tasks: tasks.clone(),
         scheduler_name: config.scheduler_name,
         host_name,
-        sizes_pools,
+        sizes_pools: config.node_pools == Some(true),
         trace_window: config.trace_window,
     });
     let reached = context.shutdown.run_until_cancelled(client.wait_until_reachable()).await;

@@ -18,37 +18,42 @@ use crate::plugins::Profile;
 
 /// The parts of a PodDisruptionBudget that preemption reads.
 #[derive(Debug, Clone)]
-pub struct Budget {
+pub(crate) struct Budget {
     /// The namespace of the budget and its Pods.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// Selects the Pods that it covers.
-    pub selector: Selector,
+    pub(crate) selector: Selector,
     /// How many of them may be disrupted.
-    pub allowed: i64,
+    pub(crate) allowed: i64,
 }
 
 /// The result of a preemption attempt.
 #[derive(Debug, Clone)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The end of the Pod's `FailedScheduling` message.
-    pub message: String,
+    pub(crate) message: String,
     /// The Pods to evict, if that helps.
-    pub victims: Option<Victims>,
+    pub(crate) victims: Option<Victims>,
 }
 
 /// The Pods to evict from one node.
 #[derive(Debug, Clone)]
-pub struct Victims {
+pub(crate) struct Victims {
     /// The node that they are on.
-    pub node: String,
+    pub(crate) node: String,
     /// The Pods, highest priority first; never empty.
-    pub pods: Vec<Arc<PodInfo>>,
+    pub(crate) pods: Vec<Arc<PodInfo>>,
     /// How many of the evictions violate a disruption budget.
     violations: usize,
 }
 
 /// Selects the victims.
-pub fn find(profile: &Profile, input: SchedulingInput<'_>, diagnosis: &Unschedulable, budgets: &[Budget]) -> Outcome {
+pub(crate) fn find(
+    profile: &Profile,
+    input: SchedulingInput<'_>,
+    diagnosis: &Unschedulable,
+    budgets: &[Budget],
+) -> Outcome {
     let no_victims = |message: String| Outcome { message: format!("preemption: {message}"), victims: None };
     if !input.pod.may_preempt() {
         return no_victims("not eligible due to preemptionPolicy=Never.".to_owned());
@@ -230,7 +235,7 @@ mod tests {
         }
 
         fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-            Prepared::Check(Box::new(PodCount(input.snapshot.nodes().iter().map(|node| node.pods().len()).sum())))
+            Prepared::Check(Box::new(PodCount(input.snapshot.nodes().map(|node| node.pods().len()).sum())))
         }
 
         fn helps(&self, _: &PodInfo, _: &crate::hints::ClusterEvent) -> bool {

@@ -1,20 +1,13 @@
-//! The store's part of `trireme backup` and `trireme restore`: verifies snapshots, and prepares new members from them.
+//! The store's part of `trireme backup` and `trireme restore`: prepares new members from a snapshot.
 use std::io::Read;
 use std::path::Path;
 
 use trireme_proto::raft::v1::SnapshotMeta;
 
 use crate::data_dir::{self, SEED_FILE};
-use crate::error::{Error, Result};
+pub use crate::error::Error;
+use crate::error::Result;
 use crate::mvcc::{SnapshotReader, State, write_snapshot};
-
-/// Verifies a snapshot from the Maintenance service without loading it into memory, and returns its revision.
-///
-/// # Errors
-/// The snapshot is damaged, has a later format, or cannot be read.
-pub fn verify(snapshot: &mut dyn Read) -> Result<i64> {
-    Ok(SnapshotReader::open(snapshot)?.verify()?.revision)
-}
 
 /// The initial data of a restored cluster.
 ///
@@ -33,7 +26,7 @@ impl Seed {
     /// again.
     ///
     /// # Errors
-    /// As for [`verify`].
+    /// The snapshot is damaged, has a later format, or cannot be read.
     pub fn read(snapshot: &mut dyn Read, bump: i64) -> Result<Self> {
         let (state, _) = SnapshotReader::open(snapshot)?.read()?;
         let revision = state.revision.checked_add(bump.max(1)).ok_or(Error::FutureRevision)?;

@@ -32,7 +32,7 @@ pub(crate) async fn load_or_init_identity(
                 "a restored member starts a new cluster: use --initial-cluster-state=new".into(),
             ));
         }
-        true => raft::discover(cluster.local_id, &cluster.members, tls).await?.unwrap_or(from_flags),
+        true => raft::discover(cluster.local_id, &cluster.members, tls).await?,
     };
     dir.initialize(identity, &config.name)?;
     Ok(identity)

@@ -18,98 +18,109 @@ use crate::raft::Member;
 pub struct Config {
     /// Name of this member.
     #[arg(long, default_value = "default")]
-    pub name: String,
+    pub(crate) name: String,
     /// Data directory. Defaults to NAME.store.
     #[arg(long)]
-    pub data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// URLs to listen on for clients.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2379")]
-    pub listen_client_urls: Vec<Url>,
+    pub(crate) listen_client_urls: Vec<Url>,
     /// Client URLs to advertise. Defaults to --listen-client-urls.
     #[arg(long, value_delimiter = ',')]
-    pub advertise_client_urls: Vec<Url>,
+    pub(crate) advertise_client_urls: Vec<Url>,
     /// URLs to listen on for other members.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
-    pub listen_peer_urls: Vec<Url>,
+    pub(crate) listen_peer_urls: Vec<Url>,
     /// URLs at which other members reach this one.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
-    pub initial_advertise_peer_urls: Vec<Url>,
+    pub(crate) initial_advertise_peer_urls: Vec<Url>,
     /// Members of the cluster to start or join, as comma-separated name=url pairs.
     #[arg(long)]
-    pub initial_cluster: Option<String>,
+    pub(crate) initial_cluster: Option<String>,
     /// Token that distinguishes clusters that start with the same members.
     #[arg(long, default_value = "etcd-cluster")]
-    pub initial_cluster_token: String,
+    pub(crate) initial_cluster_token: String,
     /// `new` bootstraps a cluster. `existing` joins a running one, after `etcdctl member add`.
     #[arg(long, default_value = "new", value_parser = ["new", "existing"])]
-    pub initial_cluster_state: String,
+    pub(crate) initial_cluster_state: String,
     /// Serving certificate for clients.
     #[arg(long)]
-    pub cert_file: Option<PathBuf>,
+    pub(crate) cert_file: Option<PathBuf>,
     /// Private key of --cert-file.
     #[arg(long)]
-    pub key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
     /// Require a client certificate signed by --trusted-ca-file.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
-    pub client_cert_auth: bool,
+    pub(crate) client_cert_auth: bool,
     /// CA bundle for verifying clients.
     #[arg(long)]
-    pub trusted_ca_file: Option<PathBuf>,
+    pub(crate) trusted_ca_file: Option<PathBuf>,
     /// Serving and client certificate for connections between members.
     #[arg(long)]
-    pub peer_cert_file: Option<PathBuf>,
+    pub(crate) peer_cert_file: Option<PathBuf>,
     /// Private key of --peer-cert-file.
     #[arg(long)]
-    pub peer_key_file: Option<PathBuf>,
+    pub(crate) peer_key_file: Option<PathBuf>,
     /// Require a peer certificate signed by --peer-trusted-ca-file.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false, action = ArgAction::Set)]
-    pub peer_client_cert_auth: bool,
+    pub(crate) peer_client_cert_auth: bool,
     /// CA bundle for verifying members.
     #[arg(long)]
-    pub peer_trusted_ca_file: Option<PathBuf>,
+    pub(crate) peer_trusted_ca_file: Option<PathBuf>,
     /// URLs for /metrics, /livez and /readyz. An https URL uses --cert-file and serves /metrics to clients with a
     /// certificate; an http URL serves it to this host only.
     #[arg(long, value_delimiter = ',')]
-    pub listen_metrics_urls: Vec<Url>,
+    pub(crate) listen_metrics_urls: Vec<Url>,
     /// CA bundle for verifying clients of an https metrics URL, so that they need no access to the data. Defaults to
     /// --trusted-ca-file.
     #[arg(long)]
-    pub metrics_trusted_ca_file: Option<PathBuf>,
+    pub(crate) metrics_trusted_ca_file: Option<PathBuf>,
     /// Log entries (batches of writes) after which a snapshot is taken, once the log is half the size of the data.
     #[arg(long, default_value_t = DEFAULT_SNAPSHOT_COUNT)]
-    pub snapshot_count: usize,
+    pub(crate) snapshot_count: usize,
     /// etcd's feature gates, as Name=true. InitialCorruptCheck always runs. An unsupported value is rejected.
     #[arg(long, value_delimiter = ',', value_parser = parse_gate)]
-    pub feature_gates: Vec<String>,
+    pub(crate) feature_gates: Vec<String>,
     /// Interval between the leader's heartbeats, in milliseconds.
     #[arg(long, default_value_t = 100)]
-    pub heartbeat_interval: u64,
+    pub(crate) heartbeat_interval: u64,
     /// Time without a heartbeat after which a new leader is elected, in milliseconds.
     #[arg(long, default_value_t = 1000)]
-    pub election_timeout: u64,
+    pub(crate) election_timeout: u64,
     /// Data size in bytes at which writes are rejected; 0 means 2 GiB.
     #[arg(long, default_value_t = 0)]
-    pub quota_backend_bytes: u64,
+    pub(crate) quota_backend_bytes: u64,
     /// Interval between progress notifications on idle watches that requested them.
     #[arg(long, default_value = "10m", value_parser = args::parse_duration)]
-    pub watch_progress_notify_interval: Duration,
+    pub(crate) watch_progress_notify_interval: Duration,
     /// Bus connection flags
     #[command(flatten)]
-    pub bus: BusArgs,
+    pub(crate) bus: BusArgs,
     /// Common flags
     #[command(flatten)]
-    pub common: CommonArgs,
+    pub(crate) common: CommonArgs,
+    /// Write the data of a stopped member to this file as a snapshot, and exit. The data directory is not changed.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) export_snapshot: Option<PathBuf>,
+    /// A file apart from the data, which is created once the cluster has started, unless its filesystem is read-only. While
+    /// it exists, a member without data waits for one that has some, and never starts an empty cluster.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) started_marker: Option<PathBuf>,
+    /// Serve /metrics on an http URL of --listen-metrics-urls to every client, as etcd does.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub(crate) public_metrics: bool,
 }
 
 /// The cluster as configured by the flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cluster {
     /// The cluster ID.
-    pub id: u64,
+    pub(crate) id: u64,
     /// This member's ID.
-    pub local_id: u64,
+    pub(crate) local_id: u64,
     /// All members.
-    pub members: BTreeMap<u64, Member>,
+    pub(crate) members: BTreeMap<u64, Member>,
 }
 
 /// The default of `--snapshot-count`.

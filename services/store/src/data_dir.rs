@@ -30,8 +30,8 @@ pub(crate) const SEED_FILE: &str = "restore.seed";
 /// The IDs of a member and its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
-    pub cluster_id: u64,
-    pub member_id: u64,
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -148,7 +148,7 @@ pub enum Error {
 }
 
 /// The store's results.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The errors that applying a command or a membership change can return, indexed by their wire number. Append only.
 const WIRE_ERRORS: [Error; 17] = [
@@ -173,12 +173,12 @@ const WIRE_ERRORS: [Error; 17] = [
 
 impl Error {
     /// The error's wire number, or -1 if it is never sent between members. 0 is reserved for no error.
-    pub fn number(&self) -> i32 {
+    pub(crate) fn number(&self) -> i32 {
         WIRE_ERRORS.iter().position(|e| e == self).map_or(-1, |i| i as i32 + 1)
     }
 
     /// Returns the error for a non-zero number.
-    pub fn from_number(number: i32) -> Self {
+    pub(crate) fn from_number(number: i32) -> Self {
         let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
         WIRE_ERRORS
             .get(index)
@@ -187,12 +187,12 @@ impl Error {
     }
 
     /// The file `path` is corrupt or belongs to something else.
-    pub fn invalid_data(path: &Path, reason: impl ToString) -> Self {
+    pub(crate) fn invalid_data(path: &Path, reason: impl ToString) -> Self {
         Error::Data { path: path.display().to_string(), reason: reason.to_string() }
     }
 
     /// The file `path` cannot be used.
-    pub fn file(path: &Path, source: io::Error) -> Self {
+    pub(crate) fn file(path: &Path, source: io::Error) -> Self {
         Error::File { path: path.display().to_string(), source: Arc::new(source) }
     }
 

@@ -30,17 +30,17 @@ const MAX_REVOCATIONS: u32 = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseTtl {
     /// The granted TTL.
-    pub granted: i64,
+    pub(crate) granted: i64,
     /// The remaining TTL.
-    pub remaining: i64,
+    pub(crate) remaining: i64,
 }
 
 /// Requests a lease's TTL, optionally renewing it first. The response is `None` for an unknown lease.
 #[derive(Message)]
 #[rtype(result = "Result<Option<LeaseTtl>>")]
 pub(crate) struct TimeToLive {
-    pub lease: i64,
-    pub renew: bool,
+    pub(crate) lease: i64,
+    pub(crate) renew: bool,
 }
 
 /// Requests the IDs of all leases, in order of expiry.

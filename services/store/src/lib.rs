@@ -30,12 +30,10 @@
 //! - A proposal with an unknown outcome is never retried; its client gets an error.
 //! - A slow watcher, reader or bus delays no one else, and catches up from a view.
 //! - No openraft type is used outside `raft`.
-#![deny(missing_docs)]
 
 mod api;
 pub mod backup;
 mod bootstrap;
-mod compat;
 mod config;
 mod data_dir;
 mod entry;
@@ -53,5 +51,3 @@ mod trim;
 
 pub use config::Config;
 pub use entry::main;
-pub use error::{Error, Result};
-pub use serve::run;

@@ -1,5 +1,4 @@
 //! Starts the listeners and background tasks.
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -23,16 +22,7 @@ use crate::raft::{ForwardService, Node, PeerService, Settings};
 use crate::{api, bootstrap, metrics_task, quota, trim};
 
 /// Runs the store until the context is cancelled.
-pub async fn run(config: Config, context: Context) -> Result<()> {
-    run_guarded(config, None, false, context).await
-}
-
-pub(crate) async fn run_guarded(
-    config: Config,
-    started_marker: Option<PathBuf>,
-    public_metrics: bool,
-    context: Context,
-) -> Result<()> {
+pub(crate) async fn run(config: Config, context: Context) -> Result<()> {
     let cluster = config.cluster()?;
     if cluster.members.len() % 2 == 0 && !config.joins_existing() {
         tracing::warn!(
@@ -64,7 +54,7 @@ pub(crate) async fn run_guarded(
         local_member,
         members,
         is_initial_member: !config.joins_existing(),
-        started_marker,
+        started_marker: config.started_marker.clone(),
         heartbeat_interval: std::time::Duration::from_millis(config.heartbeat_interval),
         election_timeout: std::time::Duration::from_millis(config.election_timeout),
         snapshot_entries: config.snapshot_entries(),
@@ -101,7 +91,7 @@ pub(crate) async fn run_guarded(
         publisher = Some(Publisher::start(node.clone(), bus, election_timeout));
     }
     for url in &config.listen_metrics_urls {
-        if public_metrics && url.scheme() == "http" {
+        if config.public_metrics && url.scheme() == "http" {
             for listener in listen(std::slice::from_ref(url), false).await? {
                 serve(&context, "metrics-port", listener, None, public_endpoints(context.health.clone()));
             }

@@ -82,7 +82,11 @@ impl Data {
     fn registry(&self) -> Registry {
         let mut registry = Registry::default();
         registry.joining.clone_from(&self.joining);
-        registry.servers.extend(self.servers.iter().map(|(name, at)| (name.clone(), Server::new(*at, [0; 2], None))));
+        registry.servers.extend(
+            self.servers
+                .iter()
+                .map(|(name, at)| (name.clone(), Server { address: *at, port: 0, resources_port: 0, zone: None })),
+        );
         registry
     }
 }
@@ -240,7 +244,12 @@ impl Model {
         match disk.address {
             Some(address) => {
                 let members = self.is_serving(machine).then_some(disk.data.members.len());
-                let own = Own::new(&disk.name, address, address == self.address(machine), Some(disk.member_id));
+                let own = Own {
+                    name: &disk.name,
+                    address,
+                    has_address: address == self.address(machine),
+                    member_id: Some(disk.member_id),
+                };
                 let elsewhere = self.find_quorum(machine);
                 recover::check(&own, self.address(machine), members, elsewhere.as_ref(), disk.successor.as_ref())?;
                 ensure!(disk.data.revision > 0, "{}", recover::NO_DATA);
@@ -377,7 +386,12 @@ impl Model {
         let mut members = Vec::new();
         if let Some(address) = disk.address.filter(|_| self.hosts[machine].is_running) {
             let control_plane = ControlPlane::new(self.rows(machine));
-            let own = Own::new(&disk.name, address, address == self.address(machine), Some(disk.member_id));
+            let own = Own {
+                name: &disk.name,
+                address,
+                has_address: address == self.address(machine),
+                member_id: Some(disk.member_id),
+            };
             let exclusion = own.explain_exclusion(self.find_quorum(machine).as_ref()).filter(|_| !accepted_write);
             problems.extend(exclusion.map_or_else(|| control_plane.problems(), |text| vec![text]));
             members = serde_json::from_value::<Vec<Member>>(serde_json::json!(control_plane.machines)).unwrap();
@@ -408,9 +422,11 @@ impl Model {
             let member = self.member_at(machine, *address);
             let name = registry.machines().find(|(_, other)| other == address).map(|(name, _)| name.to_owned());
             let other = machine_at(*address);
-            let mut row = tolerance::Machine::default();
-            row.name = name.unwrap_or_else(|| address.to_string());
-            row.address = address.to_string();
+            let mut row = tolerance::Machine {
+                name: name.unwrap_or_else(|| address.to_string()),
+                address: address.to_string(),
+                ..tolerance::Machine::default()
+            };
             row.registered = data.servers.contains_key(&row.name);
             row.ready = row.registered && member.is_some_and(|member| self.is_serving(member));
             row.has_other_keys = self.hosts[other].is_running
@@ -437,7 +453,8 @@ impl Model {
             let counts =
                 theirs.generation.is_related_to(&disk.generation) && !disk.generation.supersedes(&theirs.generation);
             let members = theirs.data.members.iter().map(|(address, (id, _))| (*address, *id)).collect();
-            (other != machine && counts && self.is_serving(other)).then(|| Quorum::new(self.address(other), members))
+            (other != machine && counts && self.is_serving(other))
+                .then(|| Quorum { witness: self.address(other), members })
         })
     }
 

@@ -358,8 +358,7 @@ fn grpc(port: &'static str, method: &str, message: &[u8]) -> Request {
 
 /// Sends one write on the stream that components use.
 fn submit(request: resources::Request) -> Request {
-    let mut write = Write::default();
-    write.request = Some(request);
+    let write = Write { request: Some(request), ..Write::default() };
     let call = grpc("resources", "trireme.writes.v1.Writes/Submit", &write.encode_to_vec());
     Request { protocol: Protocol::WriteStream, ..call }
 }

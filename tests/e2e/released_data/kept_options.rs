@@ -27,12 +27,16 @@ fn a_released_cluster_keeps_its_options_its_user_and_the_supplied_ca() -> anyhow
     let user = || cluster.kubectl("config view -o jsonpath={.users[*].name}")?.ok();
     let released_user = user()?;
 
-    cluster.start()?;
+    let output = cluster.start()?;
+    assert!(!output.contains("return to their defaults"), "{output}");
     check_data(&cluster, &recorded)?;
     assert_eq!(user()?, released_user);
     let state = format!("--state-dir={}", cluster.state().display());
     let specification = trireme(&cluster, &format!("config view {state} -o json"))?.json()?;
-    assert_eq!(specification, read_json(&recorded.join("specification.json"))?);
+    let mut expected = read_json(&recorded.join("specification.json"))?;
+    // The release has stored this flag as `claim-duration`.
+    expected["set"][1] = "controllers.lease-duration=20s".into();
+    assert_eq!(specification, expected);
     let read = || cluster.kubectl("exec reader -n released -- /echo cat /data/file")?.ok();
     assert_eq!(poll::until("the volume", LONG_TIMEOUT, read)?, "written by 0.1.5");
 

@@ -3,8 +3,8 @@
 use std::{fs, path::PathBuf};
 
 use serde_json::{Value, json, to_value};
-use trireme_agent::Processes;
 use trireme_cluster::Spec;
+use trireme_machine::process::Processes;
 
 fn fixture(name: &str) -> PathBuf {
     crate::repository().join("tests/fixtures/agent-b28896e").join(name)

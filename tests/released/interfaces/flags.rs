@@ -32,21 +32,6 @@ fn released_flags_keep_their_names_and_defaults() -> anyhow::Result<()> {
     released::check("flags", &lines)
 }
 
-/// The kubelet applies its defaults after parsing, so that its configuration file can override them.
-#[test]
-fn the_kubelet_keeps_its_defaults() -> anyhow::Result<()> {
-    let flags = <trireme_kubelet::Flags as clap::Parser>::try_parse_from(["kubelet", "--hostname-override=node"])?;
-    let config = trireme_kubelet::Config::resolve(&flags)?;
-    macro_rules! describe {
-        ($($field:ident)+) => { [$(format!("{}: {:?}", stringify!($field), config.$field)),+] };
-    }
-    let lines = describe!(
-        address cgroup_root cluster_domain healthz lease_seconds log_max_bytes log_max_files max_pods parallel_pulls
-        pod_log_dir port pressure_period root_dir runtime_endpoint status_frequency trace_window
-    );
-    released::check("kubelet-defaults", &lines)
-}
-
 #[test]
 fn a_renamed_flag_and_a_changed_default_are_breaks() -> anyhow::Result<()> {
     let before = flags("trireme-dns")?;

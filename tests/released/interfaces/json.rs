@@ -4,7 +4,7 @@
 use serde_json::{Value, json, to_value};
 use trireme_client::leases::{Overview, ShardOverview, WorkerOverview};
 use trireme_diagnosis::{Component, Diagnosis, Evidence, Source};
-use trireme_recorder::model::{Action, AuditLog, AuditRecord, Change, Event, FieldChange, Gap, History, Origin};
+use trireme_history::{Action, AuditLog, AuditRecord, Change, Event, FieldChange, Gap, History, Origin};
 use trireme_telemetry::{TraceParent, spans::Finished};
 use trireme_testkit::released::{self, json_keys};
 
@@ -62,7 +62,7 @@ fn diagnosis() -> Diagnosis {
 fn shards() -> Overview {
     let shard =
         ShardOverview { shard: 0, holder: Some("x".into()), since: Some(Default::default()), epoch: 1, keys: 1 };
-    let worker = WorkerOverview { identity: "x".into(), silent_seconds: 1.0, shards: 1, keys: 1 };
+    let worker = WorkerOverview { identity: "x".into(), seconds_since_renewal: 1.0, shards: 1, keys: 1 };
     Overview { group: text(), identity: "x".into(), shards: vec![shard], workers: vec![worker] }
 }
 

@@ -1,4 +1,4 @@
-//! Compares the interfaces that are not Rust items with the lists that releases have recorded.
+//! Compares the interfaces with the lists that the last release has recorded.
 //!
 //! Each module also plants breaks in its input, to show that they are found.
 
@@ -17,5 +17,5 @@ fn repository() -> PathBuf {
 
 /// The breaks that the change from one list to the other causes.
 fn breaks(before: &[String], after: &[String]) -> Vec<String> {
-    trireme_testkit::released::breaks(&before.join("\n"), after)
+    trireme_testkit::released::breaks(&before.join("\n"), after).iter().map(ToString::to_string).collect()
 }

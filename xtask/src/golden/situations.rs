@@ -22,7 +22,7 @@ const CONTROLLER_FLAGS: [&str; 9] = [
 ];
 
 /// No situation tests a failover, and a busy machine must not cause one.
-const LEASE_FLAGS: [&str; 2] = ["--set=controllers.claim-duration=30s", "--set=scheduler.claim-duration=30s"];
+const LEASE_FLAGS: [&str; 2] = ["--set=controllers.lease-duration=30s", "--set=scheduler.lease-duration=30s"];
 
 /// A situation in which one ReplicaSet creates enough Pods for the whole fast path to apply.
 const MANY_REPLICAS: &str = "deployment-proportional-scale";

@@ -22,9 +22,6 @@ pub(crate) struct Options {
     /// Exclude these suites (comma-separated).
     #[arg(long, value_name = "SUITES", value_delimiter = ',', hide_possible_values = true)]
     exclude: Vec<Suite>,
-    /// Deprecated: every selected suite runs, whether or not its inputs have changed.
-    #[arg(long, hide = true)]
-    pub(super) changed: bool,
     /// Fail if a selected suite is skipped because a prerequisite is missing.
     #[arg(long)]
     pub(super) no_skips: bool,
@@ -101,10 +98,8 @@ mod tests {
 
     #[test]
     fn ci_always_runs_the_same_suites_and_among_them_the_core() {
-        for changed in [false, true] {
-            let ci = Options { core: true, ci: true, changed, ..Options::default() }.select();
-            assert_eq!(ci.run, Suite::CI);
-            assert!(Suite::CORE.iter().all(|suite| ci.run.contains(suite)));
-        }
+        let ci = Options { core: true, ci: true, ..Options::default() }.select();
+        assert_eq!(ci.run, Suite::CI);
+        assert!(Suite::CORE.iter().all(|suite| ci.run.contains(suite)));
     }
 }

@@ -22,11 +22,14 @@ use crate::{
     run::{combine_errors, command},
 };
 
-/// The packages whose integration tests need root or a system package.
-const SYSTEM_PACKAGES: [&str; 4] = ["trireme-kubelet", "trireme-proxy", "trireme-network", "trireme-bus"];
-/// The other tests that do: a package, and the start of their names.
-const SYSTEM_MODULES: [(&str, &str); 7] = [
+/// The package whose integration tests need a system package.
+const SYSTEM_PACKAGE: &str = "trireme-bus";
+/// The other tests that need one, or root: a package, and the start of their names.
+const SYSTEM_MODULES: [(&str, &str); 10] = [
     ("trireme-apiserver", "openapi::kubectl_"),
+    ("trireme-kubelet", "tests::"),
+    ("trireme-proxy", "tests::"),
+    ("trireme-network", "tests::"),
     ("trireme-kubelet", "volumes::"),
     ("trireme-kubelet", "loopback::"),
     ("trireme-netlink", ""),
@@ -49,9 +52,8 @@ const SLOW: Duration = Duration::from_secs(30);
 
 /// A nextest filter for the tests of the crates that this suite leaves to `system`.
 pub(super) fn system_filter() -> String {
-    let packages = SYSTEM_PACKAGES.map(|package| format!("(package({package}) and kind(test))"));
     let modules = SYSTEM_MODULES.map(|(package, start)| format!("(package({package}) and test(/^{start}/))"));
-    [&packages[..], &modules].concat().join(" or ")
+    format!("(package({SYSTEM_PACKAGE}) and kind(test)) or {}", modules.join(" or "))
 }
 
 pub(super) fn run() -> anyhow::Result<()> {
@@ -97,7 +99,7 @@ fn run_matching(matches: impl Fn(&str) -> bool) -> anyhow::Result<()> {
 /// Whether a test runs in a process of its own, needs no privileges, and is not slow.
 fn includes(binary: &Binary, test: &str) -> bool {
     let package = binary.package.as_str();
-    if binary.is_integration && (package == "trireme-tests" || SYSTEM_PACKAGES.contains(&package)) {
+    if binary.is_integration && (package == "trireme-tests" || package == SYSTEM_PACKAGE) {
         return false;
     }
 
@@ -151,11 +153,11 @@ mod tests {
     fn only_the_tests_of_other_suites_are_left_out() {
         assert_eq!(binary("xtask#0.1.4", "bin", true).unwrap().package, "xtask");
         assert!(binary("xtask#0.1.4", "bin", false).is_none());
-        assert!(!includes(&binary("kubelet#trireme-kubelet@0.1.4", "test", true).unwrap(), "a"));
+        assert!(!includes(&binary("bus#trireme-bus@0.1.4", "test", true).unwrap(), "a"));
         let kubelet = binary("kubelet#trireme-kubelet@0.1.4", "lib", true).unwrap();
         assert_eq!(
-            ["volumes::a", "stats::volumes::a", "host::a"].map(|it| includes(&kubelet, it)),
-            [false, true, true]
+            ["tests::a", "volumes::a", "stats::volumes::a", "host::a"].map(|it| includes(&kubelet, it)),
+            [false, false, true, true]
         );
         let api_server = binary("apiserver#trireme-apiserver@0.1.4", "test", true).unwrap();
         assert!(!includes(&api_server, "bad_input::long_lists_are_validated_quickly"));

@@ -1,8 +1,7 @@
 //! `trireme-agent --request`: turns a request that the kubelet has authenticated into a call of the agent's API. The
-//! body is on standard input. Machines of every release send their requests in this form.
+//! body is on standard input.
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read as _},
     process::ExitCode,
 };
@@ -13,11 +12,9 @@ use futures::{StreamExt as _, stream};
 use tokio_util::io::ReaderStream;
 use trireme_machine::{
     api::{self, Agent},
-    state::{PooledNode, StateDir},
+    state::StateDir,
 };
-use trireme_proto::trireme::agent::v1::{
-    ArchivePart, CreateNodeRequest, DeleteNodeRequest, Empty, InstallCaRequest, InstallKeysRequest,
-};
+use trireme_proto::trireme::agent::v1::{ArchivePart, InstallCaRequest, InstallKeysRequest};
 
 use crate::ui::terminal;
 
@@ -35,12 +32,6 @@ pub(crate) enum Request {
     Ca,
     /// Switches a machine of the control plane to a set of keys.
     Keys,
-    /// Responds with the nodes of NodePools.
-    ListNodes,
-    /// Starts a node of a NodePool.
-    CreateNode,
-    /// Stops a node of a NodePool, and deletes its files.
-    DeleteNode,
 }
 
 /// Prints the response or the error on standard output.
@@ -61,35 +52,15 @@ async fn call(agent: &Agent, request: Request) -> anyhow::Result<String> {
     match request {
         Request::Ping => {}
         Request::Images => return load_image(agent).await,
-        Request::ListNodes => {
-            let response = agent.call(|mut client| async move { client.list_nodes(Empty::default()).await }).await?;
-            return Ok(serde_json::to_string(&BTreeMap::from_iter(response.nodes))?);
-        }
         Request::Ca => {
-            let mut request = InstallCaRequest::default();
-            request.bundle = String::from_utf8(body()?)?;
+            let request = InstallCaRequest { bundle: String::from_utf8(body()?)? };
             let request = &request;
             agent.call(|mut client| async move { client.install_ca(request.clone()).await }).await?;
         }
         Request::Keys => {
-            let mut request = InstallKeysRequest::default();
-            request.encrypted = body()?.into();
+            let request = InstallKeysRequest { encrypted: body()?.into() };
             let request = &request;
             agent.call(|mut client| async move { client.install_keys(request.clone()).await }).await?;
-        }
-        Request::CreateNode => {
-            let node: PooledNode = serde_json::from_slice(&body()?)?;
-            let mut request = CreateNodeRequest::default();
-            request.name = node.name;
-            request.resources = node.resources.into_iter().collect();
-            let request = &request;
-            agent.call(|mut client| async move { client.create_node(request.clone()).await }).await?;
-        }
-        Request::DeleteNode => {
-            let mut request = DeleteNodeRequest::default();
-            request.name = String::from_utf8(body()?)?;
-            let request = &request;
-            agent.call(|mut client| async move { client.delete_node(request.clone()).await }).await?;
         }
     }
     // New keys make the agent restart, and the next machine must wait for that.
@@ -105,12 +76,6 @@ async fn load_image(agent: &Agent) -> anyhow::Result<String> {
     agent.ping().await?;
     // After a read error the parts end without the empty one, so the agent rejects them.
     let data = ReaderStream::with_capacity(tokio::io::stdin(), PART_SIZE).chain(stream::iter([Ok(Bytes::new())]));
-    let parts = data.scan((), |(), data| {
-        let mut part = ArchivePart::default();
-        std::future::ready(data.ok().map(|data| {
-            part.data = data;
-            part
-        }))
-    });
+    let parts = data.scan((), |(), data| std::future::ready(data.ok().map(|data| ArchivePart { data })));
     Ok(agent.client().load_image(parts).await.map_err(api::error)?.into_inner().nodes.join(", "))
 }

@@ -168,7 +168,7 @@ fn issue_monitoring(pki: &Pki) -> anyhow::Result<()> {
     for service in ["scheduler", "controllers", "cloud-controller"] {
         pki.issue(&Identity {
             file: format!("{service}-metrics"),
-            authority: CaName::Cluster,
+            ca: CaName::Cluster,
             common_name: format!("trireme-{service}"),
             organization: None,
             addresses: vec!["localhost".to_owned()],
@@ -199,7 +199,7 @@ fn issue_component(pki: &Pki, dir: &std::path::Path, server: &str, identity: &Id
     Kubeconfig {
         cluster: "trireme".to_owned(),
         server: server.to_owned(),
-        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
+        ca_pem: pki.ca(CaName::Cluster).certificate().to_owned(),
         user: identity.common_name.clone(),
         credentials: Credentials::Certificate { cert: pair.cert, key: pair.key },
     }

@@ -60,8 +60,6 @@ enum Health {
     Ready,
     NotReady,
     Exited,
-    /// Started by an earlier version, which recorded no health endpoint.
-    Running,
 }
 
 #[derive(Default, Serialize)]
@@ -166,7 +164,7 @@ pub(super) async fn inspect(state: &StateDir) -> anyhow::Result<Report> {
     report.warnings.extend(addresses.unwrap_or_default());
     report.backup = Scheduler::load(state.clone()).summary(jiff::Timestamp::now()).ok().flatten();
     report.warnings.extend(report.backup.as_ref().and_then(|backup| backup.warning.clone()));
-    if processes.pid(trireme_agent::NAME).is_some_and(runs_another_binary) {
+    if processes.pid(trireme_machine::process::AGENT).is_some_and(runs_another_binary) {
         let remedy = if state.is_joined_node() { "`systemctl restart trireme-node`" } else { "`trireme up`" };
         report.warnings.push(format!("the agent runs another binary, whose version may differ; {remedy} replaces it"));
     }
@@ -223,9 +221,11 @@ async fn is_rejected(processes: &Processes) -> bool {
 
 /// How tests affect the cluster.
 async fn notices(state: &StateDir) -> Vec<String> {
-    let mut access = ConnectionFlags::default();
-    access.kubeconfig = Some(state.kubeconfig());
-    access.context = kubeconfig::own_context(state);
+    let access = ConnectionFlags {
+        kubeconfig: Some(state.kubeconfig()),
+        context: kubeconfig::own_context(state),
+        ..ConnectionFlags::default()
+    };
     let Ok(api) = Api::open(&access).await else { return Vec::new() };
     Vec::from_iter(notices::read(&api).await.iter().map(|notice| terminal::sanitize(notice).to_string()))
 }
@@ -250,12 +250,11 @@ async fn inspect_process(state: &StateDir, processes: &Processes, name: String) 
     let (pid, check, log) = (processes.pid(&name), processes.readiness(&name), processes.log_file(&name));
     let history = processes.status().and_then(|mut status| status.processes.remove(&name)).unwrap_or_default();
     let (status, problem) = match (pid, &check) {
-        (None, _) => (Health::Exited, Some(explain_exit(processes, &name, history.failure).await)),
-        (_, None) => (Health::Running, None),
-        (_, Some(check)) => match probe::check(check).await {
+        (Some(_), Some(check)) => match probe::check(check).await {
             Ok(()) => (Health::Ready, None),
             Err(error) => (Health::NotReady, Some(format!("{error:#}"))),
         },
+        _ => (Health::Exited, Some(explain_exit(processes, &name, history.failure).await)),
     };
     let mut problems = Vec::from_iter(problem);
     if let Some(check) = check.as_ref().filter(|_| status == Health::Ready) {
@@ -269,7 +268,7 @@ async fn inspect_process(state: &StateDir, processes: &Processes, name: String) 
 /// Why a process is not running.
 async fn explain_exit(processes: &Processes, name: &str, failure: Option<String>) -> String {
     let is_node = processes.plan().is_some_and(|plan| !plan.requested.is_empty());
-    if name == trireme_agent::NAME {
+    if name == trireme_machine::process::AGENT {
         let remedy = if is_node { "`systemctl start trireme-node` or `trireme agent`" } else { "`trireme up`" };
         return format!("exited, so nothing restarts the other processes; {remedy} starts it");
     }

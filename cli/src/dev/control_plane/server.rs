@@ -132,8 +132,7 @@ impl Server {
         };
         components.commands(&endpoint).iter().try_for_each(|words| self.spawn(Some(&own), words))?;
 
-        let mut access = ConnectionFlags::default();
-        access.kubeconfig = Some(kubeconfig);
+        let access = ConnectionFlags { kubeconfig: Some(kubeconfig), ..ConnectionFlags::default() };
         let api = objects::connect(&access).await?;
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         while !is_ready(&api, components.nodes, has_accounts).await {

@@ -289,14 +289,14 @@ async fn diagnose_failed(
     let mut facts = Facts::new(Timestamp::now(), subject);
     facts.expired = api.expired_credential.clone();
     facts.failing = gather::failing_checks(api).await;
-    facts.calls.push(Call { request, purpose: Purpose::Try, outcome });
+    facts.calls.push(Call { request, purpose: Purpose::DryRun, outcome });
     gather::explain(api, resources, facts, None).await.diagnosis
 }
 
 fn diagnose_rejected(subject: Subject, request: &str, status: Status) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), subject);
     let outcome = Outcome::Refused(Box::new(status));
-    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Try, outcome });
+    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::DryRun, outcome });
     diagnose(&facts)
 }
 

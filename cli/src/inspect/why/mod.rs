@@ -195,8 +195,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (token, reason) in [(None, "Unreachable"), (Some("a\nb"), "KubeconfigInvalid")] {
             let token = token.map(str::to_owned);
-            let mut access = ConnectionFlags::default();
-            (access.kubeconfig, access.token) = (Some(file.clone()), token);
+            let access = ConnectionFlags { kubeconfig: Some(file.clone()), token, ..ConnectionFlags::default() };
             assert_eq!(runtime.block_on(connect(&access)).err().unwrap().reason, reason);
         }
     }

@@ -126,8 +126,7 @@ impl Target {
         });
         let is_current = self.kubeconfig.is_none() && self.context.is_none();
         let local = local.or_else(|| cluster_state(kubeconfig::current_cluster()?.root()).filter(|_| is_current));
-        let mut access = ConnectionFlags::default();
-        (access.kubeconfig, access.context) = (kubeconfig, context);
+        let access = ConnectionFlags { kubeconfig, context, ..ConnectionFlags::default() };
         let api = Api::open(&access).await.map_err(|outcome| anyhow!("{outcome}"))?;
         Ok((api.with_timeout(REQUEST_TIMEOUT), local))
     }
@@ -193,8 +192,7 @@ async fn create(options: &Create) -> anyhow::Result<()> {
 
 async fn enable_control_plane(local: Option<StateDir>, address: Ipv4Addr) -> anyhow::Result<Enrollment> {
     let state = local.context("--control-plane works only on a machine of the control plane; use --state-dir")?;
-    let mut request = OpenControlPlaneRequest::default();
-    request.address = address.to_string();
+    let request = OpenControlPlaneRequest { address: address.to_string() };
     let enroll = move || {
         let request = &request;
         if !enable::is_done(&state) {

@@ -17,7 +17,7 @@ use trireme_machine::state::{
     self, StateDir,
     joined::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
 };
-use trireme_network::overlay::GATEWAY_LABEL;
+use trireme_machinery::cidr::GATEWAY_LABEL;
 use trireme_pki::Identity;
 
 const RBAC: &[u8] = include_bytes!("rbac.yaml");

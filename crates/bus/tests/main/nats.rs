@@ -156,7 +156,7 @@ async fn messages_lost_in_an_outage_are_detected() {
     server.kill();
     let head_timeout = async {
         loop {
-            if sequence.due(Instant::now()) == Some(Missing::Silent) {
+            if sequence.due(Instant::now()) == Some(Missing::HeadOverdue) {
                 return;
             }
             let deadline = sequence.deadline().expect("the head timeout is pending");

@@ -75,12 +75,6 @@ impl<K: Object> Api<K> {
         Self { raw: Arc::new(RawApi { client, resource, namespace }), kind: PhantomData }
     }
 
-    /// The resource.
-    #[must_use]
-    pub fn resource(&self) -> &ApiResource {
-        &self.raw.resource
-    }
-
     fn decode<T: DeserializeOwned>(&self, response: Result<Bytes, Error>) -> Result<T, Error> {
         decode(&self.raw.resource.kind, &response?)
     }
@@ -143,15 +137,7 @@ impl<K: Object> Api<K> {
         self.decode(self.raw.create_with_retry(name_of(object), to_bytes(object)?, false).await)
     }
 
-    /// Like [`Self::create_with_retry`], but decodes only the name of the created object.
-    ///
-    /// # Errors
-    /// As for [`Self::create_with_retry`].
-    pub async fn create_with_retry_for_name(&self, object: &K) -> Result<String, Error> {
-        self.create_encoded_with_retry(name_of(object), to_bytes(object)?).await
-    }
-
-    /// Like [`Self::create_with_retry_for_name`], for the JSON of an object with this name.
+    /// Like [`Self::create_with_retry`], for the JSON of an object with this name. Returns only the created name.
     ///
     /// # Errors
     /// As for [`Self::create_with_retry`].
@@ -190,20 +176,6 @@ impl<K: Object> Api<K> {
     /// The request failed or was rejected.
     pub async fn patch_status(&self, name: &str, params: &PatchParams, patch: &Patch) -> Result<K, Error> {
         self.decode(self.raw.patch(name, "status", params, patch).await)
-    }
-
-    /// Patches a subresource.
-    ///
-    /// # Errors
-    /// The request failed or was rejected.
-    pub async fn patch_subresource(
-        &self,
-        name: &str,
-        subresource: &str,
-        params: &PatchParams,
-        patch: &Patch,
-    ) -> Result<K, Error> {
-        self.decode(self.raw.patch(name, subresource, params, patch).await)
     }
 
     /// Deletes an object. Returns it if the server does: its current state if it is terminating, or else its last one.

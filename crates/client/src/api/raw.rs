@@ -89,7 +89,7 @@ impl RawApi {
                     result => return result,
                 };
 
-                if !error.is_unanswered() {
+                if !error.has_no_response() {
                     match self.find_created(existing_name(&error).unwrap_or(name)).await {
                         Ok(Some(created)) => return Ok(created),
                         // A write that timed out may have committed under a name that admission chose. Only the

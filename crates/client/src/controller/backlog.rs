@@ -48,7 +48,7 @@ impl Backlog {
         let processing: Vec<ObjectKey> = self.queue.processing().cloned().collect();
         for key in &processing {
             let triggers = self.in_flight.get(key).and_then(|entry| entry.reconciling.clone()).unwrap_or_default();
-            self.queue.add(Work { key: key.clone(), wakes: triggers }, now);
+            self.queue.add(Work { key: key.clone(), triggers }, now);
         }
         // Finished tasks are removed first, so that none of their reports can arrive after the channel has been
         // drained.
@@ -80,7 +80,7 @@ mod tests {
 
     fn start(backlog: &mut Backlog, name: &str, task: Option<JoinHandle<()>>) -> ObjectKey {
         let (key, now) = (ObjectKey::cluster(name), Instant::now());
-        backlog.queue.add(Work { key: key.clone(), wakes: Triggers::default() }, now);
+        backlog.queue.add(Work { key: key.clone(), triggers: Triggers::default() }, now);
         backlog.queue.pop().unwrap();
         if let Some(task) = task {
             backlog

@@ -293,7 +293,7 @@ impl Dispatcher {
 
     /// Starts the reconciliation of a key, in a task on the service's runtime.
     fn start_task(&mut self, work: Work<ObjectKey>, term: Term, queued: Duration) {
-        let Work { key, wakes: triggers } = work.clone();
+        let Work { key, triggers } = work.clone();
         let job = Job {
             work,
             handled_intents: self.reactions.get(&key),
@@ -331,13 +331,13 @@ impl Dispatcher {
                     } else {
                         triggers.for_requeue()
                     };
-                    queue.add_at(Work { key: key.clone(), wakes: triggers }, now + delay);
+                    queue.add_at(Work { key: key.clone(), triggers }, now + delay);
                     self.metrics.retries.increment(1);
                 }
             }
             // The retry comes after a backoff, and keeps the causes, so that it appears in the same trace.
             Outcome::Failed => {
-                queue.retry(Work { key: key.clone(), wakes: triggers }, &self.executor.backoff, now);
+                queue.retry(Work { key: key.clone(), triggers }, &self.executor.backoff, now);
                 self.metrics.retries.increment(1);
             }
             // The shard was lost. Whichever worker acquires it queues all its keys.

@@ -176,8 +176,8 @@ impl Enqueuer {
     }
 
     async fn forward_external(self: Arc<Self>) {
-        while let Some(work) = self.external.next().await {
-            self.external.done(&work.key);
+        loop {
+            let work = self.external.take().await;
             self.enqueue(vec![work]).await;
         }
     }
@@ -197,7 +197,7 @@ impl Enqueuer {
         loop {
             tokio::time::sleep(period).await;
             let mut batch = self.object_keys(None);
-            batch.work.iter_mut().for_each(|work| work.wakes = Triggers::default());
+            batch.work.iter_mut().for_each(|work| work.triggers = Triggers::default());
             self.enqueue(batch.work).await;
         }
     }

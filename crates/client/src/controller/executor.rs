@@ -129,7 +129,7 @@ impl Executor {
         let work = &job.work;
 
         // A controller that also runs periodically can choose to have no span unless a change has triggered it.
-        let is_untraced = self.skip_span_without_cause && work.wakes.causes().is_empty();
+        let is_untraced = self.skip_span_without_cause && work.triggers.causes().is_empty();
         let span = if is_untraced { tracing::Span::none() } else { self.span(work, &job.handled_intents) };
         if job.queued >= SLOW_QUEUE {
             span.attribute(QUEUED, job.queued.as_millis().to_string());
@@ -175,7 +175,7 @@ impl Executor {
     fn span(&self, work: &Work<ObjectKey>, handled_intents: &HandledIntents) -> tracing::Span {
         let now = self.clock.now().as_nanosecond();
         let now = i64::try_from(now).unwrap_or(i64::MAX);
-        let (parent, links) = trigger::parent(&work.wakes, handled_intents, now, self.trace_window);
+        let (parent, links) = trigger::parent(&work.triggers, handled_intents, now, self.trace_window);
 
         let operation = format!("reconcile {}", self.name);
         let span = trireme_telemetry::span_about(&operation, &work.key.namespace, &work.key.name, None)
@@ -218,7 +218,7 @@ impl Executor {
         } else if is_race {
             // Another write came first. That is routine, and the retry starts from the newer state.
             tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
-        } else if api_error.is_unanswered() {
+        } else if api_error.has_no_response() {
             // The write may have been applied. The informers must catch up before the retry, or that could repeat it.
             tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
             self.sources.wait_for_refresh().await;

@@ -204,7 +204,7 @@ impl Controller {
         self
     }
 
-    /// A queue for adding keys from elsewhere. They move to the controller's own queue as soon as they are due.
+    /// A queue for adding keys from elsewhere. They move to the controller's own queue at once.
     #[must_use]
     pub fn queue(&self) -> WorkQueue<ObjectKey> {
         self.queue.clone()

@@ -78,10 +78,10 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn add(&mut self, key: ObjectKey, triggers: Triggers) {
         match self.positions.get(&key) {
-            Some(position) => self.work[*position].wakes.merge(triggers),
+            Some(position) => self.work[*position].triggers.merge(triggers),
             None => {
                 self.positions.insert(key.clone(), self.work.len());
-                self.work.push(Work { key, wakes: triggers });
+                self.work.push(Work { key, triggers });
             }
         }
     }

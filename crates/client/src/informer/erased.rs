@@ -67,10 +67,6 @@ impl<K> Downcast<K> {
         (self.0)(decompress(object))
     }
 
-    pub(crate) fn entry(self, Entry { object, cause, revision }: AnyEntry) -> Entry<K> {
-        Entry { object: self.object(object), cause, revision }
-    }
-
     pub(crate) fn change(self, change: AnyChange) -> Change<K> {
         match change {
             Change::Added(object) => Change::Added(self.object(object)),

@@ -71,24 +71,10 @@ impl<K> Store<K> {
         self.get(&ObjectKey::new(namespace, name))
     }
 
-    /// The object at a key with the cause and revision of its version.
-    #[must_use]
-    pub fn entry(&self, key: &ObjectKey) -> Option<Entry<K>> {
-        Some(self.downcast.entry(self.cache.entry(key)?))
-    }
-
     /// All objects, in the order of their keys.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<K>> {
         self.select(Selection::All)
-    }
-
-    /// All entries, in the order of their keys.
-    #[must_use]
-    pub fn entries(&self) -> Vec<Entry<K>> {
-        let mut entries = Vec::new();
-        self.cache.for_each(&mut |_, entry| entries.push(self.downcast.entry(entry.clone())));
-        entries
     }
 
     /// The objects of a namespace, in the order of their names.

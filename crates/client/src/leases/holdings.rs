@@ -236,12 +236,6 @@ impl LeaseGuard {
         is_held.then(|| Self { id, epoch, split, names: names.clone(), state: state.clone(), _token: token })
     }
 
-    /// The shard.
-    #[must_use]
-    pub fn shard(&self) -> u32 {
-        self.id.shard
-    }
-
     /// The epoch of the lease.
     #[must_use]
     pub fn epoch(&self) -> i64 {

@@ -69,7 +69,6 @@ use crate::key::ObjectKey;
 use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
-pub use crate::compat::leases::*;
 pub(crate) use holdings::{ForeignParts, Grant};
 pub use holdings::{Holdings, LeaseGuard};
 pub(crate) use id::LeaseId;

@@ -61,7 +61,8 @@ pub struct WorkerOverview {
     /// Its identity.
     pub identity: Arc<str>,
     /// Seconds since its last renewal.
-    pub silent_seconds: f64,
+    #[serde(rename = "silentSeconds")]
+    pub seconds_since_renewal: f64,
     /// How many shards it has.
     pub shards: usize,
     /// How many keys are in them and in its parts of split shards.
@@ -70,7 +71,6 @@ pub struct WorkerOverview {
 
 /// A shard whose keys are divided among the workers.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct SplitOverview {
     /// Its number.
     pub shard: u32,
@@ -80,7 +80,6 @@ pub struct SplitOverview {
 
 /// A worker's share of its group's work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct WorkerLoad {
     /// The worker's identity.
     pub identity: Arc<str>,
@@ -90,7 +89,7 @@ pub struct WorkerLoad {
     pub parts: usize,
     /// How many keys it reconciles. The parts of a shard count as equal.
     pub keys: u64,
-    /// Its reconciliations per second between its last two heartbeats. Earlier releases do not report them.
+    /// Its reconciliations per second between its last two heartbeats. `None` until it has reported them.
     pub rate: Option<u64>,
 }
 
@@ -136,8 +135,8 @@ impl Observation {
         };
         let worker = |worker: &Arc<str>| {
             let WorkerLoad { identity, shards, keys, .. } = WorkerLoad::new(worker, &self.snapshot);
-            let silent_seconds = self.last_renewed.get(worker).map_or(0.0, |at| at.elapsed().as_secs_f64());
-            WorkerOverview { identity, silent_seconds, shards, keys }
+            let seconds_since_renewal = self.last_renewed.get(worker).map_or(0.0, |at| at.elapsed().as_secs_f64());
+            WorkerOverview { identity, seconds_since_renewal, shards, keys }
         };
         Overview {
             group: group.to_owned(),

@@ -16,11 +16,11 @@ pub(crate) const DEFAULT_BACKOFF: RangeInclusive<Duration> = Duration::from_mill
 
 /// A queued key and its causes.
 #[derive(Debug, Clone)]
-pub struct Work<K> {
+pub(crate) struct Work<K> {
     /// The key.
-    pub key: K,
+    pub(crate) key: K,
     /// The triggers that enqueued the key: the causes of its changes since its last reconciliation.
-    pub wakes: Triggers,
+    pub(crate) triggers: Triggers,
 }
 
 /// The position of a delayed key among the others, which are ordered by these fields.
@@ -71,7 +71,7 @@ impl<K> Default for Queue<K> {
 
 impl<K: Clone + Eq + Hash> Queue<K> {
     /// Queues a key. Returns false if it was queued already.
-    pub(crate) fn add(&mut self, Work { key, wakes: triggers }: Work<K>, now: Instant) -> bool {
+    pub(crate) fn add(&mut self, Work { key, triggers }: Work<K>, now: Instant) -> bool {
         match self.dirty.entry(key) {
             // One reconciliation handles all changes so far, so the key keeps its place and only gains their causes.
             Entry::Occupied(mut queued) => {
@@ -101,7 +101,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
             && let Some(scheduled) = self.delayed.remove(&slot)
         {
             due = due.min(slot.due);
-            work.wakes.merge(scheduled.wakes);
+            work.triggers.merge(scheduled.triggers);
         }
 
         self.sequence += 1;
@@ -123,6 +123,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         self.failures.remove(key);
     }
 
+    #[cfg(test)]
     pub(crate) fn failures(&self, key: &K) -> u32 {
         self.failures.get(key).copied().unwrap_or(0)
     }
@@ -159,7 +160,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
         let (key, Queued { triggers, added_at }) = self.dirty.remove_entry(&oldest)?;
 
         self.processing.insert(key.clone());
-        Some((Work { key, wakes: triggers }, added_at))
+        Some((Work { key, triggers }, added_at))
     }
 
     /// Finishes a key. If it was added meanwhile, it becomes ready.

@@ -56,10 +56,8 @@ impl Grpc {
     }
 
     async fn send(&self, request: &Request, trace: Option<TraceParent>) -> Result<proto::Answer, Error> {
-        if Writes::accepts(request)
-            && let Some(answer) = self.writes.send(to_proto(request)?, trace).await?
-        {
-            return Ok(answer);
+        if Writes::accepts(request) {
+            return self.writes.send(to_proto(request)?, trace).await;
         }
         // Boxed, to keep the future small for the writes on the stream.
         let unary = Box::pin(async {

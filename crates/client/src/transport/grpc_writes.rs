@@ -10,7 +10,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status};
 use trireme_proto::resources::v1 as proto;
@@ -23,8 +22,6 @@ use crate::error::Error;
 
 /// How long a stream accepts writes.
 const OPEN_TIME: Duration = Duration::from_secs(1);
-/// How long to use unary calls with an API server of an earlier release, which has no such stream.
-const UNSUPPORTED_TIME: Duration = Duration::from_secs(60);
 /// Leaves room for the names, the options and the fence.
 const MAX_BODY_BYTES: usize = MAX_WRITE_BYTES / 2;
 
@@ -39,11 +36,9 @@ pub(super) struct Writes {
 }
 
 struct Stream {
-    opened_at: Instant,
     /// Holds at most a write and its cancellation for each entry of `in_flight`. Dropping it ends the stream.
     sender: Option<mpsc::UnboundedSender<Write>>,
     accepts_writes: bool,
-    is_unsupported: bool,
     next_id: u64,
     in_flight: HashMap<u64, oneshot::Sender<Result<Outcome, Status>>>,
 }
@@ -69,24 +64,22 @@ impl Writes {
             && !crate::context::is_untraced()
     }
 
-    /// Returns `None` if the API server has no such stream, in which case it has not received the write.
     pub(super) async fn send(
         &self,
         request: proto::Request,
         trace: Option<TraceParent>,
-    ) -> Result<Option<proto::Answer>, Error> {
-        let mut write = Write::default();
-        write.traceparent = trace.map(String::from).unwrap_or_default();
-        write.request = Some(request);
+    ) -> Result<proto::Answer, Error> {
+        let write = Write {
+            traceparent: trace.map(String::from).unwrap_or_default(),
+            request: Some(request),
+            ..Write::default()
+        };
         let mut call = None;
         let mut pending = loop {
             {
                 let mut newest = self.newest.lock();
                 if let Some(shared) = &*newest {
                     let mut stream = shared.lock();
-                    if stream.is_unsupported && stream.opened_at.elapsed() < UNSUPPORTED_TIME {
-                        return Ok(None);
-                    }
                     if stream.accepts_writes && stream.in_flight.len() < MAX_WRITES_IN_FLIGHT {
                         break stream.push(shared, write);
                     }
@@ -101,9 +94,8 @@ impl Writes {
             call = Some(Box::pin(self.stub.request((), None, None)).await?);
         };
         let status = match (&mut pending.outcome).await.unwrap_or_else(|_| Err(ended())) {
-            Ok(Outcome { answer: Some(answer), .. }) => return Ok(Some(answer)),
+            Ok(Outcome { answer: Some(answer), .. }) => return Ok(answer),
             Ok(Outcome { status, .. }) => Status::with_details(Code::Unknown, "the write has no outcome", status),
-            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
             // The stream has failed. Whatever its code, that is no rejection of this write.
             Err(status) => return Err(Error::unreachable(&self.stub.endpoint, CallError(status))),
         };
@@ -118,10 +110,8 @@ impl Writes {
     fn open(&self, call: tonic::Request<()>, first: Write) -> Pending {
         let (sender, writes) = mpsc::unbounded_channel();
         let stream = Arc::new(Mutex::new(Stream {
-            opened_at: Instant::now(),
             sender: Some(sender),
             accepts_writes: true,
-            is_unsupported: false,
             next_id: 0,
             in_flight: HashMap::new(),
         }));
@@ -194,7 +184,6 @@ impl Stream {
     }
 
     fn fail(&mut self, status: &Status) {
-        self.is_unsupported = status.code() == Code::Unimplemented;
         for (_, reply) in self.in_flight.drain() {
             let _ = reply.send(Err(status.clone()));
         }
@@ -205,8 +194,7 @@ impl Stream {
 impl Drop for Pending {
     fn drop(&mut self) {
         if !self.outcome.is_terminated() {
-            let mut cancellation = Write::default();
-            cancellation.id = self.id;
+            let cancellation = Write { id: self.id, ..Write::default() };
             self.stream.lock().send(cancellation);
         }
     }

@@ -151,19 +151,6 @@ pub(crate) trait ProgressRequester: Send + Sync + std::fmt::Debug {
     fn request(&self) -> bool;
 }
 
-impl WatchStream {
-    /// The next event, or `None` if the server closed the watch.
-    pub async fn next(&mut self) -> Option<Result<RawEvent, Error>> {
-        self.events.recv().await
-    }
-
-    /// Requests progress. Returns false if the transport cannot, or not now.
-    #[must_use]
-    pub fn request_progress(&self) -> bool {
-        self.progress.as_ref().is_some_and(|progress| progress.request())
-    }
-}
-
 pub(crate) type ResponseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// A transport to an API server.

@@ -8,6 +8,5 @@ mod interface;
 pub(crate) mod json_lines;
 pub(crate) mod rest;
 
-pub use crate::compat::transport::*;
 pub use interface::{Item, ListResponse, RawEvent, RawObject, Request, Response, WatchStream};
 pub(crate) use interface::{ProgressRequester, Transport};

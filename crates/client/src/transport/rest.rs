@@ -60,7 +60,7 @@ impl std::fmt::Debug for Rest {
 
 fn new_pool(config: &Config) -> Result<Pool, Error> {
     let name = config.tls_server_name.clone();
-    let https = Https { name, patience: Duration::from_secs(10), plain: true, http2: true };
+    let https = Https { name, connect_timeout: Duration::from_secs(10), plain: true, http2: true };
     let connector = https.connector(tls::client_config(config)?).map_err(|e| {
         let name = config.tls_server_name.as_deref().unwrap_or_default();
         Error::Config(format!("tls-server-name {name:?}: {e}"))

@@ -18,7 +18,6 @@ pub const SHARED_PORTS: [&str; 8] =
 
 /// A kind of process.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Component {
     /// Its name in `--only` and `--set`. Unless it is another project's, its binary is `trireme-NAME`.
     pub name: &'static str,
@@ -43,7 +42,6 @@ pub struct Component {
 
 /// How many processes of a component a machine runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scope {
     /// One, with the control plane.
     Host,
@@ -221,7 +219,6 @@ pub static COMPONENTS: &[Component] = &[
 
 /// A port to assign.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Port {
     /// Its name in `ports.json`.
     pub name: String,

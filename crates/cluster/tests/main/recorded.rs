@@ -59,9 +59,11 @@ fn a_joined_node() {
 
 #[test]
 fn a_node_in_a_container() {
-    let mut container = Container::default();
-    container.resources_endpoint = Some("https://192.0.2.99:6444".to_owned());
-    (container.has_cloud_controller, container.has_network_identity) = (true, true);
+    let container = Container {
+        resources_endpoint: Some("https://192.0.2.99:6444".to_owned()),
+        has_cloud_controller: true,
+        has_network_identity: true,
+    };
     let mut machine = machine(Role::Container(container));
     (machine.id, machine.pki) = (String::new(), "/pki".into());
     let socket = "/run/containerd/containerd.sock".into();

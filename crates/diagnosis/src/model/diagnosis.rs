@@ -42,7 +42,6 @@ pub enum Component {
 /// How well the cause of a finding is known, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Certainty {
     /// The cluster's objects, Events or logs show everything that the finding says.
     Observed,

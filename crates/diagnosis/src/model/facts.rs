@@ -44,9 +44,9 @@ pub enum Purpose {
     /// To read the subject, without which there is no diagnosis.
     Subject,
     /// A dry run of the user's manifest.
-    Try,
+    DryRun,
     /// To read related objects.
-    Surroundings,
+    Related,
 }
 
 /// How a call can fail.
@@ -55,23 +55,23 @@ pub enum Outcome {
     /// The API server rejected it.
     Refused(Box<Status>),
     /// The kubeconfig cannot be used.
-    Unusable(String),
+    InvalidKubeconfig(String),
     /// The API server's name does not resolve.
     NoSuchHost(String),
     /// The connection was refused or broke.
     NoConnection(String),
     /// The request timed out.
-    Silence(String),
+    Timeout(String),
     /// One side does not trust the other's certificate.
-    Distrust(String),
+    UntrustedCertificate(String),
     /// The API server's certificate is not valid for the name that was used.
-    Misnamed(String),
+    WrongServerName(String),
     /// The API server's certificate has expired.
-    Outdated(String),
+    CertificateExpired(String),
     /// The API server's certificate is not valid yet.
-    Premature(String),
+    CertificateNotYetValid(String),
     /// The server is not a Kubernetes API server.
-    Stranger(String),
+    NotAnApiServer(String),
 }
 
 /// Everything that is known about the subject and related objects.
@@ -134,15 +134,15 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(status) => f.write_str(&status.message),
-            Self::Unusable(message)
+            Self::InvalidKubeconfig(message)
             | Self::NoSuchHost(message)
             | Self::NoConnection(message)
-            | Self::Silence(message)
-            | Self::Distrust(message)
-            | Self::Misnamed(message)
-            | Self::Outdated(message)
-            | Self::Premature(message)
-            | Self::Stranger(message) => f.write_str(message),
+            | Self::Timeout(message)
+            | Self::UntrustedCertificate(message)
+            | Self::WrongServerName(message)
+            | Self::CertificateExpired(message)
+            | Self::CertificateNotYetValid(message)
+            | Self::NotAnApiServer(message) => f.write_str(message),
         }
     }
 }

@@ -15,7 +15,6 @@ use crate::model::object::display_name;
 
 /// A piece of evidence, and the JSON value that [`Facts::observe`](crate::Facts::observe) expects for it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the fields identify an object")]
 pub enum Need {
     /// An object, or null if it does not exist. The kind may have a group, as in `Issuer.cert-manager.io`. The metadata of a

@@ -51,7 +51,6 @@ const MAX_RECENT_CHANGES: usize = 5;
 /// A diagnosis with everything else that was found.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// The most likely root cause.
     #[serde(flatten)]

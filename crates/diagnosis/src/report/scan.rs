@@ -25,7 +25,6 @@ const KINDS: [&str; 7] =
 /// The faults of many objects.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Scan {
     /// The root causes: the observed ones first, and among those the one that affects most objects.
     pub findings: Vec<Finding>,
@@ -49,7 +48,6 @@ pub struct Scan {
 
 /// One root cause.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// The diagnosis of the first affected object.
     #[serde(flatten)]

@@ -15,7 +15,6 @@ const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// One write of a remedy.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Step {
     /// `patch`, `create` or `delete`.
     pub action: &'static str,

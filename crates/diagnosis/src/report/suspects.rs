@@ -29,7 +29,6 @@ const MAX_VALUE_CHARS: usize = 120;
 
 /// The change that most likely caused a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct SuspectedChange {
     /// The changed object.
     #[serde(flatten)]

@@ -15,20 +15,20 @@ use crate::rules::store;
 
 /// The first relevant request that failed. A missing subject is handled later, because an outage takes precedence.
 pub(crate) fn diagnose(facts: &Facts) -> Option<Finding> {
-    facts.calls.iter().filter(|call| call.purpose != Purpose::Surroundings).find_map(|call| diagnose_call(facts, call))
+    facts.calls.iter().filter(|call| call.purpose != Purpose::Related).find_map(|call| diagnose_call(facts, call))
 }
 
 fn diagnose_call(facts: &Facts, call: &Call) -> Option<Finding> {
     let check_address = "check the server address: kubectl config view --minify";
     let (component, reason, sentence, next) = match &call.outcome {
         Outcome::Refused(status) => return Some(diagnose_rejection(facts, call, status)?.call(call)),
-        Outcome::Silence(_) => {
+        Outcome::Timeout(_) => {
             // The API server may time out because its store does.
             let timeout =
                 Finding::new(Component::Apiserver, Reason::Timeout, "The API server did not respond in time.");
             return Some(store::diagnose(facts).unwrap_or(timeout).call(call));
         }
-        Outcome::Unusable(message) => (
+        Outcome::InvalidKubeconfig(message) => (
             Component::Client,
             Reason::KubeconfigInvalid,
             &*format!("The kubeconfig cannot be used: {message}"),
@@ -40,7 +40,7 @@ fn diagnose_call(facts: &Facts, call: &Call) -> Option<Finding> {
             "The host name of the kubeconfig's server does not resolve.",
             check_address,
         ),
-        Outcome::Stranger(_) => (
+        Outcome::NotAnApiServer(_) => (
             Component::Client,
             Reason::NotAnApiServer,
             "The kubeconfig's server is not a Kubernetes API server.",
@@ -52,25 +52,25 @@ fn diagnose_call(facts: &Facts, call: &Call) -> Option<Finding> {
             "Cannot connect to the API server.",
             "check that the API server is running (`trireme status`) and that the kubeconfig has its https:// address",
         ),
-        Outcome::Distrust(_) => (
+        Outcome::UntrustedCertificate(_) => (
             Component::Authentication,
             Reason::UnknownAuthority,
             "The API server's certificate is not signed by the kubeconfig's CA.",
             "use this cluster's kubeconfig; the certificate-authority belongs to another cluster",
         ),
-        Outcome::Misnamed(_) => (
+        Outcome::WrongServerName(_) => (
             Component::Client,
             Reason::CertificateNameMismatch,
             "The API server's certificate is not valid for the host in the kubeconfig.",
             "use a host that the certificate lists, or set the cluster's tls-server-name",
         ),
-        Outcome::Outdated(_) => (
+        Outcome::CertificateExpired(_) => (
             Component::Apiserver,
             Reason::CertificateExpired,
             "The API server's certificate has expired, by this machine's clock.",
             "renew the API server's certificate, and restart it",
         ),
-        Outcome::Premature(_) => (
+        Outcome::CertificateNotYetValid(_) => (
             Component::Client,
             Reason::CertificateNotYetValid,
             "The API server's certificate is not valid yet, by this machine's clock.",
@@ -83,7 +83,7 @@ fn diagnose_call(facts: &Facts, call: &Call) -> Option<Finding> {
 fn diagnose_rejection(facts: &Facts, call: &Call, status: &Status) -> Option<Finding> {
     let message = status.message.as_str();
     let subject = facts.about.to_string();
-    let is_dry_run = call.purpose == Purpose::Try;
+    let is_dry_run = call.purpose == Purpose::DryRun;
     match status.code {
         401 => Some(diagnose_unauthorized(facts)),
         404 if !is_dry_run => None,

@@ -195,9 +195,9 @@ fn diagnose_policies<'a>(
     let (backend, port, blocking, is_partial) = ports.iter().filter_map(target_port).find_map(|port| {
         let block = |(object, to): &(&'a Object, Pod)| {
             let port = to.resolve(&port)?;
-            let addresses = [&from, to].map(|pod| address_for(facts, pod, service));
+            let addresses = [&from, to].map(|pod| address_for(pod, service));
             let connection = Connection { from: &from, to, port };
-            Some((*object, port, connection.blocked_between(addresses, direction, &policies, &namespaces)))
+            Some((*object, port, connection.blocked_by(addresses, direction, &policies, &namespaces)))
         };
         let blocks = Vec::from_iter(backends.iter().filter_map(block));
         let is_partial = blocks.iter().any(|(.., policies)| policies.is_empty());

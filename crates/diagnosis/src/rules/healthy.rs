@@ -31,7 +31,7 @@ pub(crate) fn diagnose(facts: &Facts, object: &Object, unread: &[String]) -> Fin
         let mut finding =
             Finding::new(Component::None, Reason::NotChecked, format!("No fault was found in {object}, but {gap}."));
         finding.certainty = Certainty::Unread;
-        let failed = facts.calls.iter().filter(|call| call.purpose == Purpose::Surroundings);
+        let failed = facts.calls.iter().filter(|call| call.purpose == Purpose::Related);
         let finding = failed.fold(finding, Finding::call);
         let warnings = facts.all_events(object).filter(|event| event.text("/type") == "Warning");
         return warnings.max_by_key(|event| event.event_last_seen()).into_iter().fold(finding, Finding::event);

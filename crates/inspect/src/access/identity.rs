@@ -46,7 +46,7 @@ impl Api {
             config.default_namespace = identity.namespace;
             Ok(config)
         };
-        let api = Self::new(resolve().map_err(|error| Outcome::Unusable(format!("{error:#}")))?, None)?;
+        let api = Self::new(resolve().map_err(|error| Outcome::InvalidKubeconfig(format!("{error:#}")))?, None)?;
         Ok(Self { cluster_name: identity.cluster_name, ..api })
     }
 }

@@ -56,7 +56,6 @@ pub struct Api {
 }
 
 /// A successful response.
-#[non_exhaustive]
 pub struct Response {
     /// Its headers.
     pub headers: HeaderMap,
@@ -87,7 +86,7 @@ impl Api {
         let flags = options.clone();
         // A credential plugin may wait for the user.
         let resolved = tasks::blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
-        let (config, proxy, cluster_name) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
+        let (config, proxy, cluster_name) = resolved.map_err(|e| Outcome::InvalidKubeconfig(format!("{e:#}")))?;
         Ok(Self { chosen_timeout: options.request_timeout, cluster_name, ..Self::new(config, proxy)? })
     }
 
@@ -96,7 +95,7 @@ impl Api {
         let _already_installed = trireme_service::tls::ring_provider().install_default();
         Ok(Self {
             client: transport::client(&config, proxy)
-                .map_err(|e| Outcome::Unusable(connect_error::error_chain(&*e)))?,
+                .map_err(|e| Outcome::InvalidKubeconfig(connect_error::error_chain(&*e)))?,
             timeout: TIMEOUT,
             chosen_timeout: None,
             filter: None,
@@ -252,7 +251,7 @@ impl Api {
             }
             None => Body::empty(),
         };
-        let request = request.body(body).map_err(|e| Outcome::Unusable(e.to_string()))?;
+        let request = request.body(body).map_err(|e| Outcome::InvalidKubeconfig(e.to_string()))?;
         let exchange = async {
             let response = self.client.send(request).await.map_err(|e| connect_error::classify(&e))?;
             let (head, body) = response.into_parts();
@@ -263,7 +262,7 @@ impl Api {
         let timeout = self.chosen_timeout.unwrap_or(self.timeout);
         match tokio::time::timeout(if timeout.is_zero() { Duration::MAX } else { timeout }, exchange).await {
             Ok(result) => result,
-            Err(_) => Err(Outcome::Silence(format!("no response within {} s", timeout.as_secs_f64()))),
+            Err(_) => Err(Outcome::Timeout(format!("no response within {} s", timeout.as_secs_f64()))),
         }
     }
 }
@@ -291,7 +290,7 @@ fn classify_response(code: u16, value: Option<Value>, body: &[u8]) -> Outcome {
             if code >= 500 {
                 Outcome::Refused(Box::new(Status::failure(code, Reason::ServiceUnavailable, message)))
             } else {
-                Outcome::Stranger(message)
+                Outcome::NotAnApiServer(message)
             }
         }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 /// Selects the cluster and the credentials.
 #[derive(clap::Args, Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ConnectionFlags {
     /// Path to the kubeconfig file; defaults to `$KUBECONFIG`, then `~/.kube/config`.
     #[arg(long, value_name = "FILE")]

@@ -16,7 +16,6 @@ const ACCEPT: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDis
 /// A resource of the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Resource {
     /// Empty for the core group.
     pub group: String,
@@ -85,7 +84,7 @@ impl Resources {
         let mut resources: Vec<Resource> = Vec::new();
         for list in [core?.body, groups?.body] {
             if list["kind"] != "APIGroupDiscoveryList" {
-                return Err(Outcome::Stranger(format!("discovery returned a {}", list["kind"])));
+                return Err(Outcome::NotAnApiServer(format!("discovery returned a {}", list["kind"])));
             }
             resources.extend(list["items"].as_array().into_iter().flatten().flat_map(group_resources));
         }

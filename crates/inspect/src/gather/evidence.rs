@@ -62,7 +62,7 @@ async fn fetch(api: &Api, resources: &Resources, need: &Need) -> Result<Value, S
     let from_kubelet = async |endpoint: &str, [node, namespace, pod]: [&String; 3]| {
         let [node, namespace, pod] = [node, namespace, pod].map(|name| escape(name));
         match api.get(&format!("/api/v1/nodes/{node}/proxy/{endpoint}/{namespace}/{pod}")).await {
-            Err(Outcome::Stranger(_)) => Err("its kubelet does not report them".to_owned()),
+            Err(Outcome::NotAnApiServer(_)) => Err("its kubelet does not report them".to_owned()),
             response => response.map(|response| response.body).map_err(describe),
         }
     };

@@ -111,11 +111,7 @@ pub(super) async fn add_all(api: &Api, facts: &mut Facts, lists: &[RelatedList],
             }
             ListEnd::Complete | ListEnd::Truncated => facts.add_some(&list.kind, objects),
             ListEnd::Failed(outcome) => {
-                facts.calls.push(Call {
-                    request: format!("GET {}", list.path),
-                    purpose: Purpose::Surroundings,
-                    outcome,
-                });
+                facts.calls.push(Call { request: format!("GET {}", list.path), purpose: Purpose::Related, outcome });
             }
         }
     }

@@ -58,7 +58,7 @@ pub async fn facts(api: &Api, resources: &Resources, resource: &Resource, namesp
     facts.failing = failing;
     // If the store is unavailable, the API server still has its cache.
     let is_down =
-        matches!(&result, Err(Outcome::Silence(_))) || matches!(&result, Err(Outcome::Refused(s)) if s.code >= 500);
+        matches!(&result, Err(Outcome::Timeout(_))) || matches!(&result, Err(Outcome::Refused(s)) if s.code >= 500);
     let result = match result {
         Err(first_error) if is_down => api.get(&format!("{path}?resourceVersion=0")).await.map_err(|_| first_error),
         result => result,

@@ -21,7 +21,6 @@ const SHORT_SPAN_DIVISOR: u64 = 500;
 /// The critical path of a trace, and its time. All times are in microseconds.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Breakdown {
     /// The spans on the path, or an outline if the trace has no workload. A wait or an unexplained gap is a span
     /// without a service.
@@ -41,7 +40,6 @@ pub struct Breakdown {
 /// A wait on the critical path.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WaitTime {
     /// The ID of its span.
     pub id: String,
@@ -73,7 +71,6 @@ pub struct WaitTime {
 
 /// A change that ended a wait.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Unblocker {
     /// The ID of its trace.
     pub trace: String,

@@ -71,18 +71,6 @@ fn now() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_microsecond()).unwrap_or_default()
 }
 
-/// The [path](Breakdown::path) of a trace on its own. [`explain`] also reads other traces.
-#[must_use]
-pub fn summarize(spans: &[Span]) -> Vec<Span> {
-    Breakdown::new(spans, None, now()).path
-}
-
-/// The [components](Breakdown::components) of a trace on its own.
-#[must_use]
-pub fn by_service(spans: &[Span]) -> Vec<ComponentTime> {
-    Breakdown::new(spans, None, now()).components
-}
-
 /// Decodes a service's `/debug/spans`.
 #[must_use]
 pub fn decode_spans(service: &str, body: &Value) -> Vec<Span> {

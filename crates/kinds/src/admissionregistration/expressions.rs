@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 use trireme_cel::{Env, Error, Expression, ObjectType, Type, authorizer};
 
-pub use crate::compat::admission::*;
-
 /// The variables that expressions can use.
 #[derive(Debug, Clone)]
 pub struct Environment {

@@ -15,7 +15,6 @@ const OWN_METADATA: [&str; 3] = ["name", "uid", "creationTimestamp"];
 
 /// A new Pod that had no errors and no warnings.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ValidPod {
     spec: Value,
     /// Without `managedFields`, which have the time of their request.

@@ -3,6 +3,7 @@
 //! Values keep their types, and validation reports mismatches.
 
 use serde_json::Value;
+use trireme_machinery::codec::StrictError;
 use trireme_machinery::schema::decode::{DecodeError, Strictness, normalise};
 use trireme_machinery::schema::{Schema, TypeId};
 
@@ -25,7 +26,7 @@ pub(super) struct Decoder<'a> {
     pub(super) strictness: Strictness,
     /// The current path, such as `.spec.items[0]`.
     path: String,
-    unknown: Vec<String>,
+    unknown: Vec<StrictError>,
 }
 
 // === impl Decoder ===
@@ -35,20 +36,20 @@ impl<'a> Decoder<'a> {
         Self { schema, metadata, strictness, path: String::new(), unknown: Vec::new() }
     }
 
-    /// Decodes a whole object. Also returns the pruned fields, as `unknown field "spec.foo"`.
+    /// Decodes a whole object. Also returns the pruned fields.
     pub(super) fn decode(
         mut self,
         props: &Props,
         mut value: Value,
         nulls: Nulls,
-    ) -> Result<(Value, Vec<String>), DecodeError> {
+    ) -> Result<(Value, Vec<StrictError>), DecodeError> {
         self.decode_metadata(&mut value)?;
         self.prune(Some(props), &mut value, true);
         if super::defaults::within_budget(props, &value) {
             resolve_nulls(Some(props), &mut value, nulls);
         }
         self.decode_embedded(props, &mut value)?;
-        self.unknown.sort();
+        self.unknown.sort_by(|a, b| a.path().cmp(&b.path()));
         Ok((value, self.unknown))
     }
 
@@ -63,7 +64,7 @@ impl<'a> Decoder<'a> {
     fn record_unknown(&mut self, key: &str) {
         if self.strictness == Strictness::Report {
             let path = format!("{}.{key}", self.path);
-            self.unknown.push(format!("unknown field \"{}\"", path.trim_start_matches('.')));
+            self.unknown.push(StrictError::PrunedField(path.trim_start_matches('.').to_owned()));
         }
     }
 
@@ -140,8 +141,9 @@ impl<'a> Decoder<'a> {
         let (decoded, unknown) = normalise(self.schema, self.metadata, metadata.take(), self.strictness)?;
         *metadata = decoded;
         let path = format!("{}.metadata", self.path);
-        let prefix = format!("unknown field \"{}.", path.trim_start_matches('.'));
-        self.unknown.extend(unknown.iter().map(|text| text.replacen("unknown field \"", &prefix, 1)));
+        for field in unknown.iter().filter_map(StrictError::path) {
+            self.unknown.push(StrictError::PrunedField(format!("{}.{field}", path.trim_start_matches('.'))));
+        }
         Ok(())
     }
 }

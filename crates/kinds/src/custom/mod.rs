@@ -18,6 +18,7 @@ mod schema;
 use std::sync::Arc;
 
 use serde_json::Value;
+use trireme_machinery::codec::StrictError;
 use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::meta;
 use trireme_machinery::schema::decode::{DecodeError, Strictness};
@@ -28,7 +29,6 @@ use crate::apiextensions::Props;
 pub use crate::apiextensions::{compute_status, is_established};
 use crate::check::JsonField;
 use crate::compare_versions;
-pub use crate::compat::custom::*;
 use crate::{Kind, Registry, Rules, Subresource};
 pub use conversion::Conversion;
 pub use numbers::canonicalize as canonicalize_numbers;
@@ -183,7 +183,7 @@ impl CrdVersion {
         value: Value,
         strictness: Strictness,
         nulls: Nulls,
-    ) -> Result<(Value, Vec<String>), DecodeError> {
+    ) -> Result<(Value, Vec<StrictError>), DecodeError> {
         decode::Decoder::new(schema, self.metadata, strictness).decode(&self.props, value, nulls)
     }
 }
@@ -229,7 +229,7 @@ mod tests {
         let object = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "w"}, "spec": spec});
         let (mut object, dropped) = kind.decode(object, Strictness::Report).unwrap();
         kind.default(&mut object);
-        assert_eq!(dropped, ["unknown field \"spec.someRandomField\""]);
+        assert_eq!(trireme_machinery::codec::messages(&dropped), ["unknown field \"spec.someRandomField\""]);
         let spec = json!({"cronSpec": "5 0 * * *", "foo": "default", "bar": null, "free": {"a": [{"b": 1}]}});
         assert_eq!(object["spec"], spec);
     }

@@ -15,7 +15,6 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::quantity::{Format, Quantity};
 use trireme_machinery::resources::{self, Resources};
 
-pub use crate::compat::quota::*;
 pub use pods::{is_best_effort, is_terminating};
 use scopes::Scope;
 

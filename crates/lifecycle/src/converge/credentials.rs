@@ -28,7 +28,7 @@ pub fn configure_audit(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow::
     Kubeconfig {
         cluster: "recorder".to_owned(),
         server: format!("https://{host}:{port}/audit"),
-        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
+        ca_pem: pki.ca(CaName::Cluster).certificate().to_owned(),
         user: identity.common_name,
         credentials: Credentials::Certificate { cert, key },
     }
@@ -43,7 +43,7 @@ pub fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
     Ok(Kubeconfig {
         cluster: kubeconfig::OWN_NAME.to_owned(),
         server: server.to_owned(),
-        authority: ca.to_owned(),
+        ca_pem: ca.to_owned(),
         user: kubeconfig::new_user_name(ca),
         credentials: Credentials::Token(pki.admin_token()?),
     })

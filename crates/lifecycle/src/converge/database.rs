@@ -16,7 +16,6 @@ const SQLITE: &str = "sqlite";
 
 /// A validated `--database-url`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Backend {
     /// A file for each service.
     Sqlite,

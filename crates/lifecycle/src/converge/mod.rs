@@ -84,7 +84,6 @@ pub fn check_directory(state: &StateDir) -> anyhow::Result<()> {
 }
 
 /// What a machine is to run, once it is known that this host can run it.
-#[non_exhaustive]
 pub struct Target {
     /// The specification.
     pub spec: Spec,

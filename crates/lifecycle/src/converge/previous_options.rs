@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fs};
 
 use anyhow::bail;
-use trireme_cluster::{Spec, spec::ProxyMode};
+use trireme_cluster::{Spec, rename_stored_flags, spec::ProxyMode};
 use trireme_machine::state::{self, StateDir};
 
 /// One option on each line. Values are left out, since they may be secret.
@@ -52,7 +52,7 @@ pub(crate) fn save(state: &StateDir, spec: &Spec) -> anyhow::Result<()> {
 
 fn read(state: &StateDir) -> anyhow::Result<BTreeSet<String>> {
     let text = state::if_exists(&state.root().join(OPTIONS_FILE), fs::read_to_string)?;
-    Ok(text.unwrap_or_default().lines().map(str::to_owned).collect())
+    Ok(rename_stored_flags(&text.unwrap_or_default()).lines().map(str::to_owned).collect())
 }
 
 fn specified_options(spec: &Spec) -> BTreeSet<String> {

@@ -45,7 +45,7 @@ pub(super) fn adopt(state: &StateDir, database: Option<&database::Backend>, prog
     );
     if stored.is_some() {
         database::confirm_after_relocation(state, database)?;
-        progress.notice("The state directory was moved or copied; adopting it.")?;
+        progress.result("The state directory was moved or copied; adopting it.")?;
         teardown::stop(state)?;
         ports::release(state)?;
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use trireme_cluster::{COMPONENTS, Scope, Spec};
 
 /// The components that a run starts.
-#[non_exhaustive]
 pub struct Selection {
     components: BTreeSet<&'static str>,
     /// Whether there was no `--only`.

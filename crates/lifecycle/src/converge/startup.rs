@@ -86,7 +86,7 @@ impl Startup {
         let processes = self.state.processes();
         for process in &self.planned.plan.processes {
             if let Some(reason) = processes.drift(process) {
-                self.progress.notice(&format!("{}: restarted, {reason}", process.name))?;
+                self.progress.result(&format!("{}: restarted, {reason}", process.name))?;
             }
         }
         self.revision.set(processes.submit(self.complete_plan())?);
@@ -231,8 +231,12 @@ impl Startup {
             // A restored cluster has the original's machines.
             return if generation == Generation::default() { Ok(()) } else { forget::others(api, &self.cluster).await };
         };
-        let server =
-            Server::new(member.address, [state.port("apiserver")?, state.port("resources")?], spec.zone.clone());
+        let server = Server {
+            address: member.address,
+            port: state.port("apiserver")?,
+            resources_port: state.port("resources")?,
+            zone: spec.zone.clone(),
+        };
         let store = Store::of_machine(state, Ipv4Addr::LOCALHOST)?;
         let check = async || {
             ensure!(!store.is_learner().await?, "its store member has not caught up");

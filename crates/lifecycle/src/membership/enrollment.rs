@@ -20,7 +20,6 @@ pub const SECRET_KEY: &str = "enrollment";
 /// The keys and settings of a control plane.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Enrollment {
     pub(super) pki: BTreeMap<String, String>,
     pub(super) spec: Spec,

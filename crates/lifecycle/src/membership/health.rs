@@ -24,7 +24,6 @@ use crate::admin::AdminClient;
 
 /// The state of the control plane, as one of its machines sees it.
 #[derive(Serialize)]
-#[non_exhaustive]
 pub struct ControlPlane {
     /// The machines, by name.
     pub machines: Vec<Machine>,

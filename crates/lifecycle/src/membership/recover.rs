@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn a_quorum_here_or_elsewhere_prevents_a_recovery() {
         let address = Ipv4Addr::new(192, 0, 2, 1);
-        let own = Own::new("a", address, true, Some(1));
-        let quorum = Quorum::new(Ipv4Addr::new(192, 0, 2, 2), [(address, 1)].into());
+        let own = Own { name: "a", address, has_address: true, member_id: Some(1) };
+        let quorum = Quorum { witness: Ipv4Addr::new(192, 0, 2, 2), members: [(address, 1)].into() };
         let here = check(&own, address, Some(3), None, None).unwrap_err();
         assert!(here.to_string().contains("the store has a quorum"), "{here}");
         let elsewhere = check(&own, address, None, Some(&quorum), None).unwrap_err();

@@ -17,7 +17,6 @@ const JOINING: &str = "joining.trireme.dev/";
 
 /// The contents of the ConfigMap.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Registry {
     /// The machines by name.
     pub servers: BTreeMap<String, Server>,

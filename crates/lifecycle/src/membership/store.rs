@@ -28,7 +28,6 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to one member.
-#[non_exhaustive]
 pub struct Store {
     channel: Channel,
     tls: Arc<ClientConfig>,

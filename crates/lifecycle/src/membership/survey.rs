@@ -19,34 +19,34 @@ use crate::{admin::AdminClient, converge};
 pub(super) const REJOIN: &str = "run `trireme down` here, move the state directory aside, and join again";
 
 /// A machine, as it knows itself.
-#[non_exhaustive]
 pub struct Own<'a> {
-    pub(super) name: &'a str,
-    pub(super) address: Ipv4Addr,
+    /// Its name.
+    pub name: &'a str,
+    /// The address with which it has joined.
+    pub address: Ipv4Addr,
     /// Whether an interface still has that address.
-    pub(super) has_address: bool,
+    pub has_address: bool,
     /// The ID of its store member, once that has started.
-    member_id: Option<u64>,
+    pub member_id: Option<u64>,
 }
 
 /// A store with a quorum that another machine is part of.
-#[non_exhaustive]
 pub struct Quorum {
     /// The machine that responded.
-    pub(super) witness: Ipv4Addr,
+    pub witness: Ipv4Addr,
     /// The IDs of the store's members, by address.
-    members: BTreeMap<Ipv4Addr, u64>,
+    pub members: BTreeMap<Ipv4Addr, u64>,
 }
 
 impl<'a> Own<'a> {
-    /// The machine `name`, whose store member is at `address`.
-    pub fn new(name: &'a str, address: Ipv4Addr, has_address: bool, member_id: Option<u64>) -> Self {
-        Self { name, address, has_address, member_id }
-    }
-
     pub(super) fn read(state: &StateDir, member: &'a trireme_cluster::Member) -> anyhow::Result<Self> {
         let data = converge::store_data_dir(state, &state.spec()?.unwrap_or_default(), "store-1");
-        Ok(Self::new(&member.name, member.address, host::has_address(member.address), converge::store_member_id(&data)))
+        Ok(Self {
+            name: &member.name,
+            address: member.address,
+            has_address: host::has_address(member.address),
+            member_id: converge::store_member_id(&data),
+        })
     }
 
     /// Why it cannot take part in the control plane. `elsewhere` is the quorum of other machines, if they have one.
@@ -76,13 +76,6 @@ impl<'a> Own<'a> {
     }
 }
 
-impl Quorum {
-    /// The store of the machine at `witness`, with the IDs of its members by address.
-    pub fn new(witness: Ipv4Addr, members: BTreeMap<Ipv4Addr, u64>) -> Self {
-        Self { witness, members }
-    }
-}
-
 /// Asks every machine that this one has heard of. A copy of the cluster does not count, nor does an earlier generation.
 pub(super) async fn find_quorum(state: &StateDir, timeout: Duration) -> anyhow::Result<Option<Quorum>> {
     let member = state.cluster()?.and_then(|cluster| cluster.member);
@@ -94,7 +87,10 @@ pub(super) async fn find_quorum(state: &StateDir, timeout: Duration) -> anyhow::
         let members = Store::of_machine(state, witness).ok()?.members().await.ok()?;
         let generation = registry::read(&AdminClient::open(state).ok()?.at(witness)).await.map(|it| it.generation);
         let counts = generation.ok().is_none_or(|other| other.is_related_to(&own) && !own.supersedes(&other));
-        counts.then(|| Quorum::new(witness, members.iter().filter_map(|it| Some((address_of(it)?, it.id))).collect()))
+        counts.then(|| Quorum {
+            witness,
+            members: members.iter().filter_map(|it| Some((address_of(it)?, it.id))).collect(),
+        })
     };
     let responses: FuturesUnordered<_> = addresses.into_iter().filter(|it| !host::has_address(*it)).map(ask).collect();
     let first = tokio::time::timeout(timeout, responses.filter_map(std::future::ready).next()).await;
@@ -109,8 +105,9 @@ mod tests {
     fn a_removed_or_moved_machine_says_so() {
         let explain = |has_address, id, members: Option<&[u8]>| {
             let by_address = |members: &[u8]| members.iter().map(|n| ([192, 0, 2, *n].into(), u64::from(*n))).collect();
-            let quorum = members.map(|members| Quorum::new([192, 0, 2, 2].into(), by_address(members)));
-            Own::new("a", [192, 0, 2, 1].into(), has_address, Some(id)).explain_exclusion(quorum.as_ref())
+            let quorum = members.map(|members| Quorum { witness: [192, 0, 2, 2].into(), members: by_address(members) });
+            Own { name: "a", address: [192, 0, 2, 1].into(), has_address, member_id: Some(id) }
+                .explain_exclusion(quorum.as_ref())
         };
         assert!(explain(true, 1, Some(&[2, 3])).unwrap().contains("was removed"));
         assert!(explain(true, 9, Some(&[1, 2, 3])).unwrap().contains("was removed"), "it has joined again since");

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 /// A machine of the control plane.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Machine {
     /// The name of its Node, or its address until it has one.
     pub name: String,
@@ -29,7 +28,6 @@ pub struct Machine {
 
 /// The state of a machine's store member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum StoreRole {
     /// It orders the writes.
     Leader,
@@ -54,7 +52,6 @@ impl StoreRole {
 /// The further losses that leave the store its quorum.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Tolerance {
     /// How many machines, whichever they are.
     pub(crate) machines: usize,

@@ -111,7 +111,7 @@ fn begin(machines: &Machines<'_>, files: Files, recorded: Option<Record>) -> any
     let with_token = runtime.block_on(secrets::rewrite(&api()?))?;
     record.switched = Some(Timestamp::now());
     runtime.block_on(record::write(&api()?, &record, true))?;
-    machines.progress.notice(&next_steps(machines.state, &with_token))
+    machines.progress.result(&next_steps(machines.state, &with_token))
 }
 
 fn finish(machines: &Machines<'_>, mut files: Files, recorded: Option<Record>, force: bool) -> anyhow::Result<()> {
@@ -127,14 +127,14 @@ fn finish(machines: &Machines<'_>, mut files: Files, recorded: Option<Record>, f
     }
     machines.switch_to(&files, "Dropping the old keys")?;
     for secret in runtime.block_on(secrets::reissue_tokens(&api()?))? {
-        machines.progress.notice(&format!("The Secret {secret} gets a new token."))?;
+        machines.progress.result(&format!("The Secret {secret} gets a new token."))?;
     }
     runtime.block_on(record::delete(&api()?))?;
     for name in servers.iter().filter(|name| **name != machines.own_name && !machines.has_server(name)) {
         let warning = format!("{name} was removed during the rotation and may have the new keys; rotate them again");
         machines.progress.warn(warning);
     }
-    machines.progress.notice("The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.")
+    machines.progress.result("The old keys are no longer accepted. Take a new backup: earlier ones have the old keys.")
 }
 
 fn next_steps(state: &StateDir, with_token: &[String]) -> String {

@@ -29,7 +29,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of [`follow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Round {
     /// Nothing is to be done until the Secret, the list of machines or this machine's specification changes.
     Idle,
@@ -43,7 +42,10 @@ pub enum Round {
 async fn read(api: &AdminClient) -> anyhow::Result<(Rollout, Value)> {
     let Some(mut secret) = api.get_opt(&format!("{SECRETS}/{NAME}")).await? else { return Ok(Default::default()) };
     // The parser's error could quote a value.
-    let parse = || serde_json::from_slice(&STANDARD.decode(secret["data"][KEY].as_str()?).ok()?).ok();
+    let parse = || {
+        let text = String::from_utf8(STANDARD.decode(secret["data"][KEY].as_str()?).ok()?).ok()?;
+        serde_json::from_str(&trireme_cluster::rename_stored_flags(&text)).ok()
+    };
     let rollout = parse().with_context(|| format!("the Secret kube-system/{NAME} is invalid; delete it"))?;
     Ok((rollout, secret["metadata"]["resourceVersion"].take()))
 }

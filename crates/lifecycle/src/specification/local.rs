@@ -1,9 +1,10 @@
 //! `changes.json`: how a machine's specification relates to its last `up`, and to the cluster's changes.
 
-use std::path::PathBuf;
+use std::{fs, path::PathBuf};
 
+use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-use trireme_cluster::Spec;
+use trireme_cluster::{Spec, rename_stored_flags};
 use trireme_machine::state::{self, StateDir};
 
 use super::{
@@ -25,7 +26,9 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn read(state: &StateDir) -> anyhow::Result<Self> {
-        Ok(state::read_json(&file(state))?.unwrap_or_default())
+        let file = file(state);
+        let Some(text) = state::if_exists(&file, fs::read_to_string)? else { return Ok(Self::default()) };
+        serde_json::from_str(&rename_stored_flags(&text)).with_context(|| file.display().to_string())
     }
 
     /// Writes the file only if `edit` changes it. Its values may be secrets.
@@ -87,13 +90,13 @@ pub(super) fn store_change(state: &StateDir, previous: &Spec, spec: &Spec) -> an
 }
 
 /// The changes that an `up` leaves in place.
-pub struct Kept(Fields);
+pub struct RetainedChanges(Fields);
 
 /// Adds the changes that were made since the last `up` to the specification of a new one, as `kubectl apply` would: a field
 /// stays changed unless `up` specifies another value than last time. Otherwise each restart of a service that runs `up`
 /// would revert them on every machine.
-pub fn keep_changes(existing: Option<&StateDir>, spec: Spec) -> anyhow::Result<(Spec, Kept)> {
-    let Some(state) = existing else { return Ok((spec, Kept(Fields::new()))) };
+pub fn keep_changes(existing: Option<&StateDir>, spec: Spec) -> anyhow::Result<(Spec, RetainedChanges)> {
+    let Some(state) = existing else { return Ok((spec, RetainedChanges(Fields::new()))) };
     let specified = fields::of(&spec)?;
     let stored = fields::of(&state.spec()?.unwrap_or_default())?;
     let mut kept = Changes::read(state)?.overridden;
@@ -101,13 +104,13 @@ pub fn keep_changes(existing: Option<&StateDir>, spec: Spec) -> anyhow::Result<(
         fields::value(&specified, name) == original && fields::value(&stored, name) != original
     });
     if kept.is_empty() {
-        return Ok((spec, Kept(kept)));
+        return Ok((spec, RetainedChanges(kept)));
     }
     let values = kept.keys().map(|name| (name.clone(), fields::value(&stored, name).clone())).collect();
-    Ok((super::file::complete(fields::apply(&spec, &values)?, "/".as_ref(), existing)?, Kept(kept)))
+    Ok((super::file::complete(fields::apply(&spec, &values)?, "/".as_ref(), existing)?, RetainedChanges(kept)))
 }
 
-impl Kept {
+impl RetainedChanges {
     /// Tells the user which fields differ from the options.
     pub fn note(&self) -> Option<String> {
         let names = fields::names(&self.0);
@@ -149,5 +152,17 @@ mod tests {
         );
         assert_eq!(up("controllers: 2, console: false"), spec("controllers: 2, console: false, set: [dns.v=2]"));
         assert_eq!(up(""), spec("set: [dns.v=2]"), "an option that is omitted returns to its default");
+    }
+
+    #[test]
+    fn up_keeps_a_change_that_was_stored_under_a_flags_earlier_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDir::open(directory.path()).unwrap();
+        let changed = spec("set: [scheduler.lease-duration=30s]");
+        let released = serde_json::to_string(&changed).unwrap().replace("lease-duration", "claim-duration");
+        fs::write(state.spec_file(), released).unwrap();
+        fs::write(file(&state), r#"{"overridden": {"set.scheduler.claim-duration": null}}"#).unwrap();
+
+        assert_eq!(keep_changes(Some(&state), spec("")).unwrap().0, changed);
     }
 }

@@ -31,7 +31,7 @@ use self::local::Changes;
 pub use self::{
     file::{absolute, read_file, stored},
     follow::{Round, follow, progress, watch},
-    local::{Kept, keep_changes},
+    local::{RetainedChanges, keep_changes},
     rollout::Lag,
 };
 pub(crate) use self::{
@@ -64,7 +64,7 @@ pub fn configure(
         anyhow::bail!("{name} is an add-on, which only `trireme up` installs; use its option, or --config");
     }
     if changes.is_empty() {
-        return progress.notice("Nothing has changed.");
+        return progress.result("Nothing has changed.");
     }
     let names = fields::names(&changes);
     let is_shared = changes.keys().any(|name| fields::is_shared(name));
@@ -80,10 +80,10 @@ pub fn configure(
         );
         converge::validate(state, &spec)?;
         local::store_change(state, &previous, &spec)?;
-        return progress.notice(&format!("Changed {names}, which takes effect at the next start.{others}"));
+        return progress.result(&format!("Changed {names}, which takes effect at the next start.{others}"));
     }
     change(state, &previous, &spec, &lock, progress)?;
-    progress.notice(&format!("Changed {names}.{others}"))
+    progress.result(&format!("Changed {names}.{others}"))
 }
 
 /// Applies a specification to a running machine, and returns to the previous one if the machine does not become ready.

@@ -48,7 +48,6 @@ pub(super) struct Step {
 
 /// A machine that lacks a change.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Lag {
     /// Names the machine, the fields and the remedy.
     pub message: String,
@@ -159,9 +158,7 @@ impl Rollout {
                     "it stopped responding while it applied that, and the other machines wait for it; start it and its \
                      agent, or {remove}"
                 ),
-                (_, _, false) => format!(
-                    "its agent does not respond; start the machine, upgrade it if its release is older than 0.1.3, or {remove}"
-                ),
+                (_, _, false) => format!("its agent does not respond; start the machine, or {remove}"),
                 (Some(turn), ..) if turn == name => {
                     "it is applying that; `trireme status` there has details".to_owned()
                 }

@@ -18,7 +18,6 @@ use trireme_machine::{
 
 /// The options of `join` that configure the node's processes.
 #[derive(clap::Parser)]
-#[non_exhaustive]
 pub struct Flags {
     /// OTLP/gRPC endpoint for traces, such as `http://192.0.2.1:4317`.
     #[arg(long, value_name = "URL", value_parser = spec::parse_otlp_endpoint)]

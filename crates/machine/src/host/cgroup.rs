@@ -54,7 +54,6 @@ fn collect_pids(directory: &Path, pids: &mut BTreeSet<i32>) {
 
 /// A summary of the stopped processes.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct KillSummary {
     /// The number of processes.
     pub processes: usize,

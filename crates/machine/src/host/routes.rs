@@ -20,7 +20,6 @@ const POD_ROUTE_PROTOCOL: u8 = 117;
 
 /// A route to one network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostRoute {
     /// Its destination.
     pub network: IpNet,

@@ -78,13 +78,6 @@ fn agent_unit(state: &StateDir) -> String {
 pub fn unregister(state: &StateDir) -> anyhow::Result<()> {
     stop_agent(state);
     let _absent = fs::remove_file(state.run_dir().join("state")).and_then(|()| fs::remove_dir(state.run_dir()));
-    // Earlier releases registered a service whose stop script runs `down`, and deletes itself first.
-    let script = state.run_dir().with_extension("stop");
-    if script.exists() {
-        fs::write(&script, "").with_context(|| script.display().to_string())?;
-        let _not_loaded = run("systemctl", &["stop", &format!("trireme-{}.service", state.id())]);
-        fs::remove_file(&script).with_context(|| script.display().to_string())?;
-    }
     Ok(())
 }
 

@@ -30,7 +30,6 @@ pub struct Node {
 /// An image on one node.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Image {
     /// The node's name.
     pub node: String,
@@ -48,7 +47,6 @@ pub struct Image {
 
 /// Where a node got an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum Source {
     /// It is part of Trireme.
     BuiltIn,

@@ -17,7 +17,6 @@ const MIN_ID_DIGITS: usize = 12;
 
 /// An image that a node has lost, or some of its names.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Removal {
     /// The image as it was.
     pub image: Image,

@@ -33,7 +33,6 @@ pub struct Submission {
 /// The agent's report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// The revision of its plan.
     pub revision: u32,
@@ -52,7 +51,6 @@ pub struct Status {
 /// The history of a process since the agent started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ProcessStatus {
     /// Whether it is running.
     pub is_running: bool,
@@ -170,14 +168,6 @@ impl Processes {
     #[must_use]
     pub fn is_held(&self, name: &str) -> bool {
         self.hold_file(name).exists()
-    }
-
-    /// Does nothing: the agent watches its files.
-    ///
-    /// # Errors
-    /// None.
-    pub fn wake_agent(&self) -> anyhow::Result<()> {
-        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::BodyExt as _;
@@ -43,7 +43,6 @@ pub async fn check(ready: &ReadinessCheck) -> anyhow::Result<()> {
                 let has_files = std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some());
                 has_files.then_some(()).with_context(|| format!("{} is missing or empty", directory.display()))
             }
-            unknown => bail!("unsupported check {unknown:?}"),
         }
     };
     tokio::time::timeout(CHECK_TIMEOUT, attempt).await.ok().context("no response")?

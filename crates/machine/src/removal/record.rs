@@ -117,13 +117,6 @@ impl Record {
         Some(Self::tree(directory))
     }
 
-    /// The directory of RootlessKit, if it is this user's and its name has this cluster's ID. A copy of a cluster still
-    /// links to the original's.
-    pub fn rootlesskit(state: &StateDir, directory: &Path) -> Option<Self> {
-        let prefix = format!("trireme-rootless-{}-", state.id());
-        is_own_temporary_directory(directory, &prefix).then(|| Self::tree(directory))
-    }
-
     /// The cluster's sockets and other files in `/run`.
     pub(crate) fn run_dir(state: &StateDir) -> Self {
         Self::tree(&state.run_dir())

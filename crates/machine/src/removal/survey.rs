@@ -14,7 +14,6 @@ use crate::{state::if_exists, teardown};
 
 /// What the removal of a record would do.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Survey {
     /// The entries that stay. One for a directory stands for all of its contents.
     pub kept: Vec<Kept>,
@@ -31,7 +30,6 @@ pub struct Survey {
 
 /// An entry that is not removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Kept {
     /// Its absolute path.
     pub path: PathBuf,
@@ -41,7 +39,6 @@ pub struct Kept {
 
 /// Why an entry is not removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reason {
     /// The record does not list it.
     Foreign,

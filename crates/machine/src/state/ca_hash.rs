@@ -11,7 +11,6 @@ const PREFIX: &str = "sha256:";
 const PEM_LINE_LENGTH: usize = 64;
 
 /// One certificate and its hash.
-#[non_exhaustive]
 pub struct ClusterCa {
     /// Encoded anew. PEM parsers disagree, on line endings for one, so the original text may hold further certificates
     /// that were not hashed.

@@ -34,7 +34,6 @@ pub struct Generation {
 /// The contents of `generation.json`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct History {
     /// The machine's generation.
     pub generation: Generation,
@@ -48,7 +47,6 @@ pub struct History {
 /// A machine with a later history, which this one has met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Successor {
     /// Its generation.
     pub generation: Generation,
@@ -96,12 +94,7 @@ impl From<proto::Generation> for Generation {
 
 impl From<Generation> for proto::Generation {
     fn from(generation: Generation) -> Self {
-        let mut message = Self::default();
-        message.lineage = generation.lineage;
-        message.number = generation.number;
-        message.id = generation.id;
-        message.origin = generation.origin;
-        message
+        Self { lineage: generation.lineage, number: generation.number, id: generation.id, origin: generation.origin }
     }
 }
 

@@ -29,7 +29,6 @@ const VERSION: u32 = 1;
 /// The settings that all joined nodes share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterSettings {
     /// The cluster's ranges of Pod addresses.
     pub pod_cidr: String,
@@ -47,7 +46,6 @@ pub struct ClusterSettings {
 /// The contents of `node.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NodeSettings {
     version: u32,
     /// The Node's name.

@@ -63,7 +63,6 @@ pub struct StateDir {
 
 /// A cluster's persistent settings.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LocalCluster {
     /// The version of this file's format.
     pub version: u32,
@@ -95,7 +94,6 @@ pub struct LocalCluster {
 
 /// A node of a NodePool, as the cloud-controller has requested it.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PooledNode {
     /// The Node's name.
     pub name: String,

@@ -9,8 +9,6 @@ use serde_json::de::{SliceRead, StrRead};
 
 use super::MAX_RETAINED_DEPTH;
 
-pub use crate::compat::codec_deep::*;
-
 /// The depth limit for parsing: an object plus its wrapper (a list, a Table row in a watch event, or a review).
 const MAX_READ_DEPTH: usize = MAX_RETAINED_DEPTH + 16;
 

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
+use super::StrictError;
 use super::json_scan::unescaped_len;
 use super::{MAX_DEPTH, MAX_RETAINED_DEPTH, Parsed};
 use crate::Error;
@@ -47,7 +48,7 @@ struct Parser<'a> {
     text: Option<&'a str>,
     at: usize,
     stack: Vec<Frame>,
-    duplicates: Vec<String>,
+    duplicates: Vec<StrictError>,
     /// The work spent so far on the paths of duplicates, in steps and bytes.
     path_work: usize,
     too_deep: bool,
@@ -374,8 +375,8 @@ impl<'a> Parser<'a> {
             }
         }
         push_key(&mut path, key);
-        let violation = format!("duplicate field \"{path}\"");
         self.path_work += self.stack.len() + path.len();
+        let violation = StrictError::DuplicateField(path);
         if !self.duplicates.contains(&violation) {
             self.duplicates.push(violation);
         }
@@ -446,7 +447,10 @@ mod tests {
     fn duplicate_keys_are_reported_once() {
         let parsed = parse(br#"{"a":1,"a":2,"a":3,"b":[{},{"c":{"d":1,"d":2}}]}"#).unwrap();
         assert_eq!(parsed.value, json!({"a": 3, "b": [{}, {"c": {"d": 2}}]}));
-        assert_eq!(parsed.duplicates, ["duplicate field \"a\"", "duplicate field \"b[1].c.d\""]);
+        assert_eq!(
+            crate::codec::messages(&parsed.duplicates),
+            ["duplicate field \"a\"", "duplicate field \"b[1].c.d\""]
+        );
     }
 
     #[test]

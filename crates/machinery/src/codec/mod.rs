@@ -9,11 +9,11 @@ pub(crate) mod json_scan;
 pub mod json_writer;
 pub mod protobuf;
 mod resolve;
+mod strict;
 mod trimmed;
 pub mod yaml;
 mod yaml_writer;
 
-pub use crate::compat::codec::*;
 pub use trimmed::Trimmed;
 
 use serde_json::Value;
@@ -21,6 +21,8 @@ use serde_json::Value;
 use crate::Error;
 use crate::gvk::GroupVersionKind;
 use crate::status::Status;
+
+pub use strict::{StrictError, messages, strict_error};
 
 /// The maximum nesting depth of a body.
 pub const MAX_DEPTH: usize = 10_000;
@@ -35,8 +37,8 @@ pub const MAX_RETAINED_DEPTH: usize = 1_000;
 pub struct Parsed {
     /// The value. For a duplicate key, the last one wins.
     pub value: Value,
-    /// The duplicate keys, as strict decoding reports them (`duplicate field "data.k"`).
-    pub duplicates: Vec<String>,
+    /// The duplicate keys.
+    pub duplicates: Vec<StrictError>,
     /// Whether anything was nested deeper than [`MAX_RETAINED_DEPTH`] and replaced by null.
     pub too_deep: bool,
 }
@@ -96,11 +98,6 @@ pub fn cannot_be_handled(found: &GroupVersionKind, expected_kind: &str, detail: 
         found.kind,
         crate::go::quote(&found.version)
     ))
-}
-
-/// Formats the error of strict decoding from its violations.
-pub fn strict_error(violations: &[String]) -> String {
-    format!("strict decoding error: {}", violations.join(", "))
 }
 
 /// The start of a body, for error messages.

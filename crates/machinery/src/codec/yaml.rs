@@ -6,10 +6,11 @@ use std::collections::HashMap;
 use granit_parser::{ErrorKind, Event, Options, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use serde_json::{Map, Value};
 
+use super::StrictError;
 use super::resolve::{self, Scalar};
 use super::{MAX_DEPTH, MAX_RETAINED_DEPTH, Parsed, json};
 use crate::Error;
-use crate::go::{json as go_json, quote};
+use crate::go::json as go_json;
 
 pub use super::yaml_writer::write;
 
@@ -71,7 +72,7 @@ struct Composer {
     anchors: HashMap<usize, (Value, Extent)>,
     /// The total size of the copies made for anchors and aliases.
     copied_bytes: usize,
-    duplicates: Vec<String>,
+    duplicates: Vec<(usize, String)>,
     too_deep: bool,
 }
 
@@ -112,10 +113,8 @@ impl Composer {
                 root = document;
             }
         }
-        let duplicates = match self.duplicates.as_slice() {
-            [] => Vec::new(),
-            lines => vec![format!("yaml: unmarshal errors:\n  {}", lines.join("\n  "))],
-        };
+        let duplicates =
+            if self.duplicates.is_empty() { Vec::new() } else { vec![StrictError::DuplicateYamlKeys(self.duplicates)] };
         Ok(Parsed { value: root, duplicates, too_deep: self.too_deep })
     }
 
@@ -140,7 +139,7 @@ impl Composer {
             } else {
                 "map[interface {}]interface {}"
             };
-            return Err(Error::Yaml(format!("yaml: invalid map key: {go_type}{{}}")));
+            return Err(Error::YamlKey(format!("{go_type}{{}}")));
         }
         self.stack.push(Frame { anchor, container, line });
         Ok(None)
@@ -181,7 +180,7 @@ impl Composer {
                 Some(Key::Merge) => merge(merged, value)?,
                 Some(Key::Name(name)) => {
                     if self.duplicates.len() < MAX_DUPLICATES && map.contains_key(&name) {
-                        self.duplicates.push(format!("line {line}: key {} already set in map", quote(&name)));
+                        self.duplicates.push((line, name.clone()));
                     }
                     map.insert(name, value);
                 }
@@ -263,14 +262,13 @@ fn key_name(value: &Value) -> Result<String, Error> {
         Value::Null => {
             return Err(Error::Yaml("unsupported map key of type: %!s(<nil>), key: <nil>, value: <nil>".to_owned()));
         }
-        other => return Err(Error::Yaml(format!("yaml: invalid map key: {}", go_json(other)))),
+        other => return Err(Error::YamlKey(go_json(other))),
     })
 }
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Error> {
     let core_tag = tag.and_then(Tag::core_suffix);
-    let tag_mismatch =
-        |found: &str, expected: &str| Error::Yaml(format!("yaml: cannot decode !!{found} `{text}` as a !!{expected}"));
+    let tag_mismatch = |found: &str, expected: &str| Error::YamlTag(format!("!!{found} `{text}` as a !!{expected}"));
     let resolved = match (core_tag, style) {
         (Some("str"), _) => return Ok(text.into()),
         (None, _) if tag.is_some() => return Ok(text.into()),
@@ -395,9 +393,15 @@ mod tests {
     fn duplicate_keys_are_reported_with_their_line() {
         let parsed = parse(b"apiVersion: v1\ndata:\n  a: 'x'\n  a: 'y'\n").unwrap();
         assert_eq!(parsed.value, json!({"apiVersion": "v1", "data": {"a": "y"}}));
-        assert_eq!(parsed.duplicates, ["yaml: unmarshal errors:\n  line 4: key \"a\" already set in map"]);
+        assert_eq!(
+            crate::codec::messages(&parsed.duplicates),
+            ["yaml: unmarshal errors:\n  line 4: key \"a\" already set in map"]
+        );
         let parsed = parse(b"{\"a\": 1,\n\"a\": 2}").unwrap();
-        assert_eq!(parsed.duplicates, ["yaml: unmarshal errors:\n  line 2: key \"a\" already set in map"]);
+        assert_eq!(
+            crate::codec::messages(&parsed.duplicates),
+            ["yaml: unmarshal errors:\n  line 2: key \"a\" already set in map"]
+        );
     }
 
     #[test]

@@ -20,7 +20,7 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplyError {
     /// A schema mismatch. Each entry is a path and a reason.
-    Misfit(Vec<String>),
+    SchemaMismatch(Vec<String>),
     /// The configuration changes fields that other managers own.
     Conflict(Vec<Conflict>),
     /// The object cannot be converted to another manager's version.
@@ -51,7 +51,7 @@ impl FieldWriter<'_> {
         let ty = self.version.root();
         let violations = schema_violations(ty, config);
         if !violations.is_empty() {
-            return Err(ApplyError::Misfit(violations));
+            return Err(ApplyError::SchemaMismatch(violations));
         }
         let mut live = live.clone();
         let mut others = self.take_managers(&mut live);

@@ -23,7 +23,6 @@ mod set;
 mod typed;
 mod versions;
 
-pub use crate::compat::ownership::*;
 pub use apply::{ApplyError, Conflict};
 pub use author::FieldWriter;
 pub use check::format_violations;

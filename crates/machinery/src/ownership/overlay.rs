@@ -13,7 +13,7 @@ use crate::schema::{Schema, Shape, TypeId};
 pub enum OverlayError {
     /// A schema mismatch. Each entry is a path and a reason.
     #[error("failed to convert patch object to typed object: {}", format_violations(.0))]
-    Misfit(Vec<String>),
+    SchemaMismatch(Vec<String>),
     /// The configuration sets parts of the atomic values at these paths.
     #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
     Atomic(Vec<String>),
@@ -26,7 +26,7 @@ pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> R
     let ty = TypeRef::new(schema, ty);
     let violations = schema_violations(ty, config);
     if !violations.is_empty() {
-        return Err(OverlayError::Misfit(violations));
+        return Err(OverlayError::SchemaMismatch(violations));
     }
     let mut atomic = Vec::new();
     find_atomic(ty, config, "", &mut atomic);

@@ -26,7 +26,7 @@ pub struct Version {
     /// The type of the object.
     pub ty: TypeId,
     /// Whether the schema may have changed since a manager wrote, as with custom resources.
-    pub evolves: bool,
+    pub is_mutable: bool,
     /// The fields that the write cannot change.
     pub ignored: Set,
 }
@@ -126,7 +126,7 @@ impl<'a, V: Versions> ActiveVersions<'a, V> {
                 active.others.extend(versions.find(&manager.api_version));
             }
             let Some(version) = active.version_of(manager) else { return false };
-            if version.evolves {
+            if version.is_mutable {
                 manager.fields.reconcile(version.root());
             }
             true

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::Error;
+use crate::codec::StrictError;
 use crate::codec::json::kind_of;
 use crate::codec::{MAX_RETAINED_DEPTH, footprint};
 use crate::go::quote;
@@ -25,7 +26,7 @@ const MAX_DEPTH_MEASUREMENTS: usize = 100;
 pub struct Patch {
     operations: Vec<Operation>,
     /// Strict decoding errors, such as unknown fields.
-    pub complaints: Vec<String>,
+    pub strict_errors: Vec<StrictError>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -103,12 +104,12 @@ impl Patch {
             }
             operations.push(Operation { op, path, from, value: map.get("value").cloned() });
             let unknown = map.keys().filter(|key| !matches!(key.as_str(), "op" | "path" | "from" | "value"));
-            violations.extend(unknown.map(|key| format!("json patch unknown field \"[{i}].{key}\"")));
+            violations.extend(unknown.map(|key| StrictError::UnknownField(format!("[{i}].{key}"))));
         }
         if list.len() > MAX_OPERATIONS {
             return Err(too_many_operations(list.len()));
         }
-        Ok(Self { operations, complaints: violations })
+        Ok(Self { operations, strict_errors: violations })
     }
 
     /// Applies all operations to a copy of the object.
@@ -458,8 +459,8 @@ mod tests {
             "error decoding patch: json: cannot unmarshal number into Go struct field jsonPatchOp.op of type string"
         );
         assert_eq!(
-            Patch::decode(&json!([{"op": "add", "x": 1}])).unwrap().complaints,
-            ["json patch unknown field \"[0].x\""]
+            Patch::decode(&json!([{"op": "add", "x": 1}])).unwrap().strict_errors,
+            [StrictError::UnknownField("[0].x".to_owned())]
         );
         let many = json!(vec![json!({"op": "test", "path": ""}); MAX_OPERATIONS + 1]);
         assert_eq!(

@@ -21,27 +21,6 @@ pub fn apply(object: &Value, patch: &Value) -> Result<Value, Error> {
     }
 }
 
-/// The patch that turns `old` into `new`; empty if they are equal.
-pub fn diff(old: &Value, new: &Value) -> Value {
-    let (Value::Object(old), Value::Object(new)) = (old, new) else { return new.clone() };
-    let mut patch = Map::new();
-    for (key, value) in new {
-        match old.get(key) {
-            Some(before) if before == value => {}
-            Some(before @ Value::Object(_)) if value.is_object() => {
-                patch.insert(key.clone(), diff(before, value));
-            }
-            _ => {
-                patch.insert(key.clone(), value.clone());
-            }
-        }
-    }
-    for key in old.keys().filter(|key| !new.contains_key(*key)) {
-        patch.insert(key.clone(), Value::Null);
-    }
-    Value::Object(patch)
-}
-
 fn merge(object: &mut Value, patch: &Map<String, Value>) {
     if !object.is_object() {
         *object = Value::Object(Map::new());
@@ -107,6 +86,27 @@ mod tests {
             ]
         });
         prop::collection::btree_map("[a-d]", map, 0..4).prop_map(|map| json!(map))
+    }
+
+    /// The patch that turns `old` into `new`; empty if they are equal.
+    fn diff(old: &Value, new: &Value) -> Value {
+        let (Value::Object(old), Value::Object(new)) = (old, new) else { return new.clone() };
+        let mut patch = Map::new();
+        for (key, value) in new {
+            match old.get(key) {
+                Some(before) if before == value => {}
+                Some(before @ Value::Object(_)) if value.is_object() => {
+                    patch.insert(key.clone(), diff(before, value));
+                }
+                _ => {
+                    patch.insert(key.clone(), value.clone());
+                }
+            }
+        }
+        for key in old.keys().filter(|key| !new.contains_key(*key)) {
+            patch.insert(key.clone(), Value::Null);
+        }
+        Value::Object(patch)
     }
 
     proptest! {

@@ -11,9 +11,8 @@ use serde_json::{Map, Number, Value};
 
 use super::zero::{fill_always_present, is_omitted, zero};
 use super::{Field, Object, Schema, Shape, TypeId};
-use crate::{Error, duration, go, time};
-
-pub use crate::compat::schema_decode::*;
+use crate::codec::StrictError;
+use crate::{Error, duration, time};
 
 /// How unknown fields are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +37,7 @@ pub fn normalise(
     ty: TypeId,
     value: Value,
     strictness: Strictness,
-) -> Result<(Value, Vec<String>), DecodeError> {
+) -> Result<(Value, Vec<StrictError>), DecodeError> {
     decode_with(schema, ty, value, strictness, false)
 }
 
@@ -49,7 +48,7 @@ pub fn decode_merged(
     ty: TypeId,
     value: Value,
     strictness: Strictness,
-) -> Result<(Value, Vec<String>), DecodeError> {
+) -> Result<(Value, Vec<StrictError>), DecodeError> {
     decode_with(schema, ty, value, strictness, true)
 }
 
@@ -59,7 +58,7 @@ fn decode_with(
     value: Value,
     strictness: Strictness,
     is_restoring: bool,
-) -> Result<(Value, Vec<String>), DecodeError> {
+) -> Result<(Value, Vec<StrictError>), DecodeError> {
     let mut decoder = Decoder {
         schema,
         is_restoring,
@@ -94,7 +93,7 @@ struct Decoder<'a> {
     /// Whether the value was assembled rather than parsed.
     is_restoring: bool,
     report_unknown: bool,
-    strict_errors: Vec<String>,
+    strict_errors: Vec<StrictError>,
     /// Go continues after a type error, and reports the first.
     first_error: Option<DecodeError>,
     path: Vec<Step<'a>>,
@@ -296,7 +295,7 @@ impl<'a> Decoder<'a> {
             path.push('.');
         }
         path.push_str(key);
-        self.strict_errors.push(format!("unknown field {}", go::quote(&path)));
+        self.strict_errors.push(StrictError::UnknownField(path));
     }
 }
 

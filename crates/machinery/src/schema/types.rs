@@ -238,16 +238,6 @@ impl Schema {
         }
     }
 
-    /// Number of types.
-    pub fn len(&self) -> usize {
-        self.types.len()
-    }
-
-    /// Whether there are no types.
-    pub fn is_empty(&self) -> bool {
-        self.types.is_empty()
-    }
-
     /// All types with their ids.
     pub fn iter(&self) -> impl Iterator<Item = (TypeId, &Type)> {
         (0u32..).map(TypeId).zip(self.types.iter())

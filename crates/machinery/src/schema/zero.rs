@@ -5,8 +5,6 @@ use serde_json::{Map, Value};
 use super::{Field, Object, Presence, Schema, Shape, TypeId};
 use crate::lookup;
 
-pub use crate::compat::schema_zero::*;
-
 /// A type's zero value.
 pub fn zero(schema: &Schema, ty: TypeId) -> Value {
     match schema.shape(ty) {

@@ -11,6 +11,6 @@ pub const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
 /// A disruption budget forbids the eviction.
 pub const DISRUPTION_BUDGET: &str = "DisruptionBudget";
 /// The writer's shard lease is not the current one (Trireme-specific).
-pub const CLAIM_LOST: &str = "ClaimLost";
+pub const LEASE_LOST: &str = "ClaimLost";
 /// Another API server serves the group version, which is available only over REST (Trireme-specific).
 pub const SERVED_ELSEWHERE: &str = "ServedElsewhere";

@@ -14,6 +14,7 @@ impl Status {
     pub fn failure(code: u16, reason: Reason, message: impl Into<String>) -> Self {
         Self {
             kind: status_kind(),
+            termination: None,
             api_version: status_api_version(),
             metadata: Value::Object(Default::default()),
             status: "Failure".to_owned(),
@@ -146,11 +147,6 @@ impl Status {
     pub fn not_acceptable<S: AsRef<str>>(accepted: impl IntoIterator<Item = S>) -> Self {
         let message = format!("only the following media types are accepted: {}", comma_separated(accepted));
         Self::failure(406, Reason::NotAcceptable, message)
-    }
-
-    /// 410: the requested item is permanently gone.
-    pub fn gone(message: impl Into<String>) -> Self {
-        Self::failure(410, Reason::Gone, message)
     }
 
     /// 410: the requested version was compacted.

@@ -40,6 +40,20 @@ pub struct Status {
     /// The HTTP code.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub code: u16,
+    /// Set if this process has ended the request itself. It is not sent.
+    #[serde(skip)]
+    pub termination: Option<Termination>,
+}
+
+/// Why an API server has ended a request before its handler had a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Termination {
+    /// The request has exceeded a concurrency limit.
+    Overload,
+    /// The request's deadline has passed.
+    Deadline,
+    /// The handler has panicked.
+    Panic,
 }
 
 /// The object that a [`Status`] refers to, and the individual causes.
@@ -118,6 +132,12 @@ impl Status {
     pub fn retry_after_seconds(&self) -> Option<i32> {
         let seconds = self.details.as_ref()?.retry_after_seconds;
         (seconds > 0 || self.reason == Reason::ServerTimeout).then_some(seconds)
+    }
+
+    /// Marks the status as the outcome of a request that this process has ended.
+    #[must_use]
+    pub fn terminated_by(self, termination: Termination) -> Self {
+        Self { termination: Some(termination), ..self }
     }
 
     /// Whether one of the causes has this reason.

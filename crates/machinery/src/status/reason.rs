@@ -9,7 +9,6 @@ macro_rules! reasons {
         /// The machine-readable reason for a failure.
         #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the names are exactly Kubernetes' reasons")]
         pub enum Reason {
             /// No reason was given.

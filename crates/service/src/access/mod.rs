@@ -16,7 +16,6 @@ use futures::future::BoxFuture;
 use crate::cache::{LookupCache, digest};
 use crate::tls::Peer;
 
-pub use crate::compat::access::*;
 pub use args::DelegationArgs;
 pub use guard::Guard;
 pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};

@@ -26,7 +26,6 @@ static PROCESS: OnceLock<Query> = OnceLock::new();
 
 /// Selects replicas, and optionally an actor to crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Query {
     /// Only the replicas of this service.
     pub service: Option<String>,
@@ -39,7 +38,6 @@ pub struct Query {
 /// The response to a [`Query`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// The selected replicas.
     pub replicas: Vec<Replica>,
@@ -51,7 +49,6 @@ pub struct Report {
 /// One process of a service.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Replica {
     /// The service's name.
     pub service: String,
@@ -73,7 +70,6 @@ pub struct Replica {
 /// The totals of one kind of actor, since its process started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Statistics {
     /// The kind of actor.
     pub name: String,

@@ -19,7 +19,7 @@ pub struct Https {
     /// The name to verify in the server's certificate, if it differs from the host.
     pub name: Option<String>,
     /// The connect timeout.
-    pub patience: Duration,
+    pub connect_timeout: Duration,
     /// Whether to allow `http://` URLs (no TLS) as well.
     pub plain: bool,
     /// Whether to use HTTP/2 if the server supports it. All requests then share one connection.
@@ -35,7 +35,7 @@ impl Https {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(self.patience));
+        tcp.set_connect_timeout(Some(self.connect_timeout));
         tcp.set_keepalive(Some(KEEPALIVE));
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls);
         let builder = if self.plain { builder.https_or_http() } else { builder.https_only() };

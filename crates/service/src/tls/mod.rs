@@ -17,7 +17,6 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 
-pub use crate::compat::tls::*;
 pub use ca_bundle::{CaBundle, accept_any_client, accept_any_server};
 pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};

@@ -25,7 +25,6 @@ pub fn bundle_verifier(bundle: Vec<CertificateDer<'static>>) -> Arc<dyn ServerCe
 }
 
 /// A fixed set of trusted certificates.
-#[non_exhaustive]
 pub struct TrustedCas {
     cas: Vec<Ca>,
     /// The same certificates in the same order, as webpki takes them.

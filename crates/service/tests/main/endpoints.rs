@@ -43,7 +43,7 @@ async fn serves_endpoints_over_plain_http() {
     let (status, metrics) = fetch("/metrics").await;
     assert!(status == 200 && metrics.contains("process_resident_memory_bytes "), "{metrics}");
     assert_eq!(fetch("/debug/spans").await, (200, "[]".to_owned()));
-    context.pages.add("own", || endpoints::EndpointResponse::json(&["made"]));
+    context.debug_endpoints.add("own", || endpoints::EndpointResponse::json(&["made"]));
     assert_eq!(fetch("/debug/own").await, (200, "[\"made\"]".to_owned()));
     assert_eq!((fetch("/nothing").await.0, fetch("/debug/nothing").await.0), (404, 404));
 
@@ -60,7 +60,7 @@ async fn serves_endpoints_over_plain_http() {
 async fn private_endpoints_need_a_certificate() {
     let ca = Ca::new("ours");
     let context = Context::new("test", CommonArgs::default());
-    context.pages.add("own", || endpoints::EndpointResponse::text(200, "ours"));
+    context.debug_endpoints.add("own", || endpoints::EndpointResponse::text(200, "ours"));
     let client_auth = ClientAuth::Optional(ca.bundle());
     let config = tls::server_config(&ca.identity("server"), &client_auth, ALPN_HTTP).unwrap();
     let address =

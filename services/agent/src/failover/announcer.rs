@@ -22,7 +22,7 @@ use trireme_service::{
 use super::{
     gate::Gate,
     monitor::Peers,
-    round::{Round, Strangers, Wanted},
+    round::{ForeignHolders, Round, Wanted},
 };
 use crate::peers::View;
 
@@ -38,7 +38,7 @@ pub(super) struct Announcer {
     peers: Peers,
     view: watch::Receiver<View>,
     informers: Option<Informers>,
-    strangers: Strangers,
+    foreign_holders: ForeignHolders,
     conflicts: watch::Sender<Vec<String>>,
     gate: Gate,
     announced: Option<Instant>,
@@ -63,7 +63,7 @@ pub(super) fn start(
         peers: peers.clone(),
         informers: informers.clone(),
         view: view.clone(),
-        strangers: Strangers::new(),
+        foreign_holders: ForeignHolders::new(),
         conflicts: conflicts.clone(),
         gate: gate.clone(),
         announced: None,
@@ -82,15 +82,15 @@ impl Announcer {
         let repeats = has_changed || self.announced.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
         self.announced = if repeats { Some(Instant::now()) } else { self.announced };
         let view = self.view.borrow().clone();
-        let mut strangers = self.strangers.clone();
+        let mut foreign_holders = self.foreign_holders.clone();
         let gate = self.gate.clone();
         let work = tasks::blocking(move || {
             let round = Round { settings: &settings, peers: &peers, view: &view, repeats };
-            (gate.run(|| round.apply(wanted, &mut strangers)).unwrap_or(Ok(())), strangers)
+            (gate.run(|| round.apply(wanted, &mut foreign_holders)).unwrap_or(Ok(())), foreign_holders)
         });
         context.spawn(work.into_actor(self).map(|outcome, this, context| {
-            let result = outcome.map_err(anyhow::Error::from).and_then(|(result, strangers)| {
-                this.report(strangers);
+            let result = outcome.map_err(anyhow::Error::from).and_then(|(result, foreign_holders)| {
+                this.report(foreign_holders);
                 result
             });
             let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
@@ -109,8 +109,8 @@ impl Announcer {
         }));
     }
 
-    fn report(&mut self, strangers: Strangers) {
-        if strangers == self.strangers {
+    fn report(&mut self, foreign_holders: ForeignHolders) {
+        if foreign_holders == self.foreign_holders {
             return;
         }
         let describe = |(address, mac): (&Ipv4Addr, &Mac)| {
@@ -119,10 +119,10 @@ impl Announcer {
                  {mac}; stop that machine, or choose another address"
             )
         };
-        let conflicts = Vec::from_iter(strangers.iter().map(describe));
+        let conflicts = Vec::from_iter(foreign_holders.iter().map(describe));
         conflicts.iter().for_each(|conflict| tracing::warn!("{conflict}"));
         self.conflicts.send_replace(conflicts);
-        self.strangers = strangers;
+        self.foreign_holders = foreign_holders;
     }
 }
 

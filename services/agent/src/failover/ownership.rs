@@ -46,7 +46,7 @@ pub(super) enum Claim {
 pub(super) enum Holder {
     Nobody,
     ControlPlane,
-    Stranger,
+    Foreign,
 }
 
 /// The claim of the machine at `own`. A host on its own has no such address, and no competitor.
@@ -65,7 +65,7 @@ pub(super) fn claim(own: Option<Ipv4Addr>, owner: Option<Ipv4Addr>, peers: &[Pee
 /// An owner keeps an address that a stranger takes later, because one misconfigured host must not end the service.
 pub(super) fn should_hold(claim: Claim, is_held: bool, other: Holder) -> bool {
     match claim {
-        Claim::Owner => is_held || other != Holder::Stranger,
+        Claim::Owner => is_held || other != Holder::Foreign,
         Claim::LastResort => other == Holder::Nobody,
         Claim::Handover => is_held && other == Holder::Nobody,
         Claim::None => false,
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_address_of_a_stranger_is_never_taken() {
         for claim in [Claim::Owner, Claim::LastResort, Claim::Handover, Claim::None, Claim::Undecided] {
-            assert!(!should_hold(claim, false, Holder::Stranger), "{claim:?}");
+            assert!(!should_hold(claim, false, Holder::Foreign), "{claim:?}");
         }
     }
 

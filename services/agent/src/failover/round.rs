@@ -20,7 +20,7 @@ use crate::peers::View;
 /// The virtual addresses in use, each with the nodes that can serve it if not all can.
 pub(super) type Wanted = BTreeMap<Ipv4Addr, BTreeSet<String>>;
 /// The MAC address of each machine outside the control plane that has a virtual address.
-pub(super) type Strangers = BTreeMap<Ipv4Addr, Mac>;
+pub(super) type ForeignHolders = BTreeMap<Ipv4Addr, Mac>;
 
 /// What one update of the addresses is based on.
 pub(super) struct Round<'a> {
@@ -33,7 +33,11 @@ pub(super) struct Round<'a> {
 
 impl Round<'_> {
     /// Adds and removes addresses. While the load balancers are unknown, those that it holds count as wanted.
-    pub(super) fn apply(&self, load_balancers: Option<Wanted>, strangers: &mut Strangers) -> anyhow::Result<()> {
+    pub(super) fn apply(
+        &self,
+        load_balancers: Option<Wanted>,
+        foreign_holders: &mut ForeignHolders,
+    ) -> anyhow::Result<()> {
         let assignments = virtual_addresses::list()?;
         let held = Vec::from_iter(virtual_addresses::held(&assignments, self.settings));
         let is_held = |address: Ipv4Addr| held.iter().any(|held| held.address == address);
@@ -55,7 +59,7 @@ impl Round<'_> {
             let mut claims = claims.values().flatten();
             claims.any(|(it, claim)| it.address == *address && matches!(claim, Claim::Owner | Claim::LastResort))
         };
-        strangers.retain(|address, _| is_claimed(address));
+        foreign_holders.retain(|address, _| is_claimed(address));
         for (interface, claims) in &claims {
             let needs_probe = |(assignment, claim): &&(Assignment, Claim)| match claim {
                 Claim::Owner => self.repeats || !is_held(assignment.address),
@@ -64,7 +68,7 @@ impl Round<'_> {
                 Claim::None | Claim::Undecided => false,
             };
             let probed = claims.iter().filter(needs_probe).map(|(assignment, _)| assignment.address).collect();
-            let holders = self.probe(interface, probed, strangers)?;
+            let holders = self.probe(interface, probed, foreign_holders)?;
             for (assignment, claim) in claims {
                 let other = holders.get(&assignment.address).copied().unwrap_or(Holder::Nobody);
                 let is_held = is_held(assignment.address);
@@ -79,7 +83,7 @@ impl Round<'_> {
     }
 
     fn claim(&self, link: &Assignment, address: Ipv4Addr, preferred: &BTreeSet<String>) -> Claim {
-        // A machine of an earlier release does not say which addresses it has.
+        // A machine that has not reported its addresses yet is taken to have them all.
         let has_address = |machine| self.view.virtual_addresses.get(&machine).is_none_or(|it| it.contains(address));
         let can_hold = |machine| link.is_on_link(machine) && has_address(machine);
         let owner = ownership::owner(address, preferred, self.peers, can_hold);
@@ -91,7 +95,7 @@ impl Round<'_> {
         &self,
         interface: &str,
         addresses: BTreeSet<Ipv4Addr>,
-        strangers: &mut Strangers,
+        foreign_holders: &mut ForeignHolders,
     ) -> anyhow::Result<BTreeMap<Ipv4Addr, Holder>> {
         if addresses.is_empty() {
             return Ok(BTreeMap::new());
@@ -101,12 +105,12 @@ impl Round<'_> {
         let known = BTreeSet::from_iter(machines.iter().filter_map(|machine| responses.get(machine)).flatten());
         let mut holders = BTreeMap::new();
         for address in addresses {
-            strangers.remove(&address);
+            foreign_holders.remove(&address);
             let Some(macs) = responses.get(&address) else { continue };
             // It is never taken from the machine whose own address it is.
-            let stranger = macs.iter().find(|mac| !known.contains(mac) || machines.contains(&address));
-            strangers.extend(stranger.map(|mac| (address, *mac)));
-            holders.insert(address, if stranger.is_some() { Holder::Stranger } else { Holder::ControlPlane });
+            let foreign = macs.iter().find(|mac| !known.contains(mac) || machines.contains(&address));
+            foreign_holders.extend(foreign.map(|mac| (address, *mac)));
+            holders.insert(address, if foreign.is_some() { Holder::Foreign } else { Holder::ControlPlane });
         }
         Ok(holders)
     }

@@ -155,7 +155,7 @@ impl Machine for Operations {
 
     async fn remove_machine(&self, request: Request<RemoveMachineRequest>) -> tonic::Result<Response<Lines>> {
         self.stream("RemoveMachine", request, |state, request, progress| {
-            progress.notice(&membership::remove::remove(state, &request.name, request.force)?)
+            progress.result(&membership::remove::remove(state, &request.name, request.force)?)
         })
     }
 
@@ -181,8 +181,7 @@ impl Machine for Operations {
         let runtime = Handle::current();
         let load = move |state: &StateDir, parts| {
             let mut archive = Archive { runtime, parts: Some(parts), part: Bytes::new() };
-            let mut response = LoadImageResponse::default();
-            response.nodes = images::local::load(state, &mut archive, |_| Ok(()))?.1;
+            let response = LoadImageResponse { nodes: images::local::load(state, &mut archive, |_| Ok(()))?.1 };
             Ok(response)
         };
         self.begin("LoadImage", request, load)?.await.map(Response::new)
@@ -191,8 +190,7 @@ impl Machine for Operations {
     /// It only reads a file, and is called too often to be traced.
     async fn list_nodes(&self, _: Request<Empty>) -> tonic::Result<Response<ListNodesResponse>> {
         let nodes = pooled::list(&self.state).map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
-        let mut response = ListNodesResponse::default();
-        response.nodes = nodes.into_iter().collect();
+        let response = ListNodesResponse { nodes: nodes.into_iter().collect() };
         Ok(Response::new(response))
     }
 
@@ -213,9 +211,7 @@ struct Caller(mpsc::UnboundedSender<tonic::Result<proto::Progress>>);
 
 impl Caller {
     fn send(&self, text: &str, is_result: bool) {
-        let mut line = proto::Progress::default();
-        line.text = text.to_owned();
-        line.is_result = is_result;
+        let line = proto::Progress { text: text.to_owned(), is_result };
         let _disconnected = self.0.send(Ok(line));
     }
 }

@@ -64,11 +64,12 @@ struct Local {
 impl Local {
     /// Reads the generation each time, because `recover` changes it while the agent runs.
     fn describe(&self) -> anyhow::Result<MachineState> {
-        let mut message = MachineState::default();
-        message.generation = Some(self.state.history()?.generation.into());
-        message.api_address = self.virtual_addresses.api.map(|address| address.to_string()).unwrap_or_default();
-        message.load_balancer_pool = self.virtual_addresses.pool.map(String::from).unwrap_or_default();
-        message.registry_version = self.state.processes().registry_version();
+        let message = MachineState {
+            generation: Some(self.state.history()?.generation.into()),
+            api_address: self.virtual_addresses.api.map(|address| address.to_string()).unwrap_or_default(),
+            load_balancer_pool: self.virtual_addresses.pool.map(String::from).unwrap_or_default(),
+            registry_version: self.state.processes().registry_version(),
+        };
         Ok(message)
     }
 

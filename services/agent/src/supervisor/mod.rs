@@ -120,8 +120,7 @@ impl Supervisor {
                 }
                 (_, Some(handle), None) => State::Running(handle, now),
             };
-            let mut status = ProcessStatus::default();
-            status.restarts = restarts.unwrap_or_default();
+            let status = ProcessStatus { restarts: restarts.unwrap_or_default(), ..ProcessStatus::default() };
             let entry = Entry { process: process.clone(), state, failures: 0, status };
             // The command may have renewed its certificate.
             if let State::Running(handle, _) = state
@@ -142,9 +141,7 @@ impl Supervisor {
     fn outcome(&self, revision: u32, blocked: Vec<(String, ReadinessCheck)>, now: Instant) -> Outcome {
         let is_replacing = self.entries.iter().any(|entry| entry.state.is_being_replaced());
         let mut delay = if is_replacing || !blocked.is_empty() { BUSY_INTERVAL } else { IDLE_INTERVAL };
-        let mut status = Status::default();
-        status.revision = revision;
-        status.is_replacing = is_replacing;
+        let mut status = Status { revision, is_replacing, ..Status::default() };
         for entry in &self.entries {
             if let State::Waiting(until) = entry.state
                 && until > now

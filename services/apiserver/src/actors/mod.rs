@@ -97,8 +97,7 @@ impl Actors {
     }
 
     async fn report(&self, context: &Context, query: &Query, is_local: bool) -> Result<Report, Status> {
-        let mut report = Report::default();
-        report.crash_refusal = self.crash_refusal(context).await?;
+        let mut report = Report { crash_refusal: self.crash_refusal(context).await?, ..Report::default() };
         if context.info.path == CRASH_PATH {
             if let Some(refusal) = report.crash_refusal {
                 return Err(Status::failure(403, Reason::Forbidden, refusal));

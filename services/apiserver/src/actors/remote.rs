@@ -82,7 +82,7 @@ impl Actors {
         let path = format!("{}?{}&{LOCAL}", context.info.path, query.encode());
         let exchange = async {
             let response = endpoint.send(method, &path, identity_headers(&context.user), empty_body()).await;
-            let (head, body) = response.map_err(|status| anyhow::Error::msg(status.message))?.into_parts();
+            let (head, body) = response.map_err(|error| anyhow::Error::msg(Status::from(error).message))?.into_parts();
             let body = Limited::new(body, MAX_REPORT_BYTES).collect().await.map_err(anyhow::Error::msg)?.to_bytes();
             if !head.status.is_success() {
                 let status = serde_json::from_slice::<Status>(&body);
@@ -98,12 +98,11 @@ impl Actors {
 
 /// Returns `None` if the query selects another member.
 async fn query_member(mut member: Member, query: &Query) -> anyhow::Result<Option<Replica>> {
-    let mut request = QueryRequest::default();
-    request.query = query.encode();
+    let request = QueryRequest { query: query.encode() };
     match timeout(TIMEOUT, member.actors.query(request)).await {
         Ok(Ok(response)) => Ok(serde_json::from_slice(&response.get_ref().replica)?),
         Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-            anyhow::bail!("it does not report actors, as etcd and earlier releases do not")
+            anyhow::bail!("it does not report actors, as etcd does not")
         }
         Ok(Err(status)) => anyhow::bail!("{}", status.message()),
         Err(_) => anyhow::bail!("no response within {} s", TIMEOUT.as_secs()),

@@ -117,7 +117,11 @@ impl ImageBackend {
             "spec": spec,
             "status": {"allowed": false},
         });
-        let response: ReviewStatus = self.remote.review(&review, attributes.context.deadline, &self.retry).await?;
+        let response: ReviewStatus = self
+            .remote
+            .review(&review, attributes.context.deadline, &self.retry)
+            .await
+            .map_err(|error| error.reason)?;
         let [allow_ttl, deny_ttl] = self.ttls;
         self.cache.put(key, response.clone(), if response.allowed { allow_ttl } else { deny_ttl });
         Ok(response)

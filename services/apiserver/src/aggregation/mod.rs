@@ -27,7 +27,7 @@ pub(crate) use server::Server;
 use crate::config::Config;
 use crate::error::Error;
 use crate::openapi::RemoteApis;
-use crate::outbound::dial::{Body, Endpoint, authority, empty_body};
+use crate::outbound::dial::{Body, Endpoint, SendError, authority, empty_body};
 use crate::outbound::service::Routing;
 use crate::required_kinds;
 use crate::types::user::MASTERS;
@@ -200,7 +200,9 @@ impl Address {
         for (name, value) in headers {
             all_headers.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
         }
-        self.send(server, Method::GET, path, all_headers, empty_body()).await.map_err(|status| status.message)
+        self.send(server, Method::GET, path, all_headers, empty_body())
+            .await
+            .map_err(|error| Status::from(error).message)
     }
 
     /// Limits the time of a request. Errors use upstream's wording.
@@ -225,7 +227,7 @@ impl Address {
         path_and_query: &str,
         headers: HeaderMap,
         body: Body,
-    ) -> Result<Response<Incoming>, Status> {
+    ) -> Result<Response<Incoming>, SendError> {
         let tls = server.tls.clone().map_err(Status::internal)?;
         let name = server.service.host();
         let tls = Some((name.as_str(), tls));

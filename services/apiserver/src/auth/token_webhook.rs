@@ -45,7 +45,11 @@ impl RemoteAuthenticator for TokenWebhook {
         });
         let retry =
             RetryPolicy { attempt_timeout: TIMEOUT, initial_backoff: self.initial_backoff, retry_all_errors: false };
-        let response = self.remote.review::<ReviewStatus>(&review, Instant::now() + TIMEOUT, &retry).await;
+        let response = self
+            .remote
+            .review::<ReviewStatus>(&review, Instant::now() + TIMEOUT, &retry)
+            .await
+            .map_err(|error| error.reason);
         let status = response.inspect_err(|reason| tracing::error!(%reason, "token authentication webhook failed"))?;
         let accepted = if status.audiences.is_empty() { &self.audiences } else { &status.audiences };
         let audiences: Vec<String> = audiences.iter().filter(|audience| accepted.contains(audience)).cloned().collect();

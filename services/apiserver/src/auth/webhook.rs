@@ -15,7 +15,7 @@ use trireme_machinery::path::Path;
 use super::attributes::{Attributes, Decision, Verdict};
 use super::configuration::WebhookConfiguration;
 use crate::types::UserInfo;
-use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy};
+use crate::webhooks::{CallError, Clients, RemoteWebhook, RetryPolicy};
 use trireme_service::cache::{Digest, LookupCache, digest};
 
 pub(super) use conditions::Conditions;
@@ -112,7 +112,7 @@ impl Webhook {
         let result = match &response {
             Ok(_) => "success",
             Err(_) if Instant::now() >= deadline => "canceled",
-            Err(reason) if reason.ends_with("context deadline exceeded") => "timeout",
+            Err(error) if error.timed_out => "timeout",
             Err(_) => "error",
         };
         let labels = [("name", self.name.clone()), ("result", result.to_owned())];
@@ -121,7 +121,7 @@ impl Webhook {
             .record(started.elapsed().as_secs_f64());
         let response = match response {
             Ok(response) => response,
-            Err(reason) => {
+            Err(CallError { reason, .. }) => {
                 tracing::error!(webhook = self.name, %reason, "authorization webhook failed");
                 if self.failure_verdict == Verdict::NoOpinion && result != "canceled" {
                     metrics::counter!("apiserver_authorization_webhook_evaluations_fail_open_total", &labels)

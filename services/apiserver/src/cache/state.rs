@@ -320,7 +320,7 @@ impl State {
         }
 
         if let Some(mut span) = span {
-            span.attribute("watch.told", i64::try_from(effects.delivered).unwrap_or(i64::MAX));
+            span.attribute("watch.delivered", i64::try_from(effects.delivered).unwrap_or(i64::MAX));
         }
 
         // A change of a CustomResourceDefinition adds, replaces or removes a served resource.

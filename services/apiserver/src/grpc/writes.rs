@@ -94,8 +94,7 @@ async fn run(
 }
 
 fn outcome(Finished { id, metadata_only, result }: Finished) -> Outcome {
-    let mut outcome = Outcome::default();
-    outcome.id = id;
+    let mut outcome = Outcome { id, ..Outcome::default() };
     match result.and_then(|completion| convert::answer(completion, metadata_only)) {
         Ok(answer) => outcome.answer = Some(answer),
         Err(status) => outcome.status = infallible::to_vec(&status).into(),

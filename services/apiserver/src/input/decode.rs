@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use trireme_kinds::{Empties, Kind, Registry};
+use trireme_machinery::codec::StrictError;
 use trireme_machinery::codec::{self, Format, Parsed, protobuf};
 use trireme_machinery::gvk::{GroupVersionKind, split_api_version};
 use trireme_machinery::schema::decode::Strictness;
@@ -20,7 +21,7 @@ pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// Decodes and defaults the request's body as an object of `kind`. Unknown and duplicate fields are reported as
 /// `fieldValidation` specifies.
-pub fn body(context: &Context, kind: &Kind, request: &Request) -> Result<Value, Status> {
+pub(crate) fn body(context: &Context, kind: &Kind, request: &Request) -> Result<Value, Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
     decode_object(context, kind, request, options.validation)
 }
@@ -52,7 +53,7 @@ pub(crate) fn decode_object(
     };
     match validation {
         FieldValidation::Strict if !strict_errors.is_empty() => return Err(kind.strict_decoding_error(&strict_errors)),
-        FieldValidation::Warn => strict_errors.into_iter().for_each(|text| context.warn(text)),
+        FieldValidation::Warn => strict_errors.into_iter().for_each(|error| context.warn(error.to_string())),
         FieldValidation::Strict | FieldValidation::Ignore => {}
     }
     apply_defaults(context, kind, &mut value, empty_fields);
@@ -110,8 +111,8 @@ pub(crate) fn is_truncated(value: &Value) -> bool {
 }
 
 /// Decodes an object of the right type, and returns the dropped fields. Applies no defaults.
-pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-    Ok(with_type_meta(kind, kind.decode(value, strictness)?))
+pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<StrictError>), Status> {
+    Ok(with_type_meta(kind, kind.decode(value, strictness).map_err(|error| kind.cannot_be_handled(&error))?))
 }
 
 /// Like [`decode`], for the result of a strategic merge patch or an apply.
@@ -119,11 +120,15 @@ pub(crate) fn decode_patched(
     kind: &Kind,
     value: Value,
     strictness: Strictness,
-) -> Result<(Value, Vec<String>), Status> {
-    Ok(with_type_meta(kind, kind.decode_merged(value, strictness)?))
+) -> Result<(Value, Vec<StrictError>), Status> {
+    Ok(with_type_meta(kind, kind.decode_merged(value, strictness).map_err(|error| kind.cannot_be_handled(&error))?))
 }
 
-fn with_type_meta(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value, Vec<String>) {
+/// Gives a decoded object its type, and metadata if it has none.
+pub(crate) fn with_type_meta(
+    kind: &Kind,
+    (mut value, unknown): (Value, Vec<StrictError>),
+) -> (Value, Vec<StrictError>) {
     if let Value::Object(map) = &mut value {
         map.insert("apiVersion".to_owned(), Value::String(kind.api_version()));
         map.insert("kind".to_owned(), Value::String(kind.kind.clone()));

@@ -45,6 +45,30 @@ pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Why a backend has not responded.
+#[derive(Debug)]
+pub(crate) enum SendError {
+    /// The request may not be sent, or is invalid.
+    Rejected(Status),
+    /// The connection has failed, for this reason.
+    Unreachable(String),
+}
+
+impl From<Status> for SendError {
+    fn from(status: Status) -> Self {
+        Self::Rejected(status)
+    }
+}
+
+impl From<SendError> for Status {
+    fn from(error: SendError) -> Self {
+        match error {
+            SendError::Rejected(status) => status,
+            SendError::Unreachable(reason) => Self::internal(format!("error dialing backend: {reason}")),
+        }
+    }
+}
+
 impl Endpoint<'_> {
     /// Sends the request.
     pub(crate) async fn send(
@@ -53,13 +77,13 @@ impl Endpoint<'_> {
         path_and_query: &str,
         headers: HeaderMap,
         body: Body,
-    ) -> Result<Response<Incoming>, Status> {
+    ) -> Result<Response<Incoming>, SendError> {
         if super::is_isolated() {
-            return Err(Status::bad_request(super::ISOLATED));
+            return Err(Status::bad_request(super::ISOLATED).into());
         }
         let Self { host, port, .. } = self;
         let dial_error = |operation: &str, reason: &dyn std::fmt::Display| {
-            Status::internal(format!("error dialing backend: {operation} {host}:{port}: {reason}"))
+            SendError::Unreachable(format!("{operation} {host}:{port}: {reason}"))
         };
         let dial = async || -> std::io::Result<Option<TcpStream>> {
             // Dial the addresses that were checked, since a name may resolve differently the next time.
@@ -70,7 +94,7 @@ impl Endpoint<'_> {
             TcpStream::connect(&*addresses).await.map(Some)
         };
         let stream = match timeout(self.connect_timeout, dial()).await {
-            Ok(Ok(None)) => return Err(Status::bad_request("address not allowed")),
+            Ok(Ok(None)) => return Err(Status::bad_request("address not allowed").into()),
             Ok(Ok(Some(stream))) => stream,
             Ok(Err(reason)) => return Err(dial_error("dial tcp", &reason)),
             Err(_) => return Err(dial_error("dial tcp", &"i/o timeout")),

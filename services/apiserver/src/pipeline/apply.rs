@@ -55,7 +55,15 @@ impl<'a> ApplyConfiguration<'a> {
         canonicalize_numbers(&mut parsed.value);
 
         let subresource = &request.info.subresource;
-        Ok(Self { engine, context, target, subresource, desired: parsed.value, duplicates: parsed.duplicates, options })
+        Ok(Self {
+            engine,
+            context,
+            target,
+            subresource,
+            desired: parsed.value,
+            duplicates: codec::messages(&parsed.duplicates),
+            options,
+        })
     }
 
     /// Rejects the fields that appear twice in the body, or warns about them, as the `fieldValidation` parameter specifies.

@@ -148,7 +148,7 @@ pub(crate) fn shard_lease_lost(resource: &GroupResource, name: &str, reason: Str
     let mut rejection = Status::conflict(resource, name, &reason);
     let details = rejection.details.get_or_insert_with(|| Box::new(Details::default()));
     details.causes.push(status::Cause {
-        reason: status::cause::CLAIM_LOST.to_owned(),
+        reason: status::cause::LEASE_LOST.to_owned(),
         message: reason,
         field: String::new(),
     });

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Status, Termination};
 
 use super::Engine;
 use crate::flowcontrol::{Flow, FlowControl, Seats, WatchGuard};
 use crate::types::{Context, Request, RequestInfo};
 
 /// The message for requests that are rejected before they are processed. The REST endpoint sends it as plain text.
-pub(crate) const TOO_MANY_REQUESTS: &str = "Too many requests, please try again later.";
+const TOO_MANY_REQUESTS: &str = "Too many requests, please try again later.";
 /// A request queues for a fraction of its timeout, up to a fixed maximum.
 const QUEUE_TIMEOUT_DIVISOR: u32 = 4;
 const MAX_QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -114,7 +114,7 @@ pub(crate) fn is_long_running(info: &RequestInfo) -> bool {
 fn too_many_requests(info: &RequestInfo, retry_after: i32) -> Status {
     let kind = if info.is_mutating() { "mutating" } else { "readOnly" };
     metrics::counter!("apiserver_dropped_requests_total", "request_kind" => kind).increment(1);
-    Status::too_many_requests(TOO_MANY_REQUESTS, retry_after)
+    Status::too_many_requests(TOO_MANY_REQUESTS, retry_after).terminated_by(Termination::Overload)
 }
 
 #[cfg(test)]

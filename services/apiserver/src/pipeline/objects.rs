@@ -65,7 +65,8 @@ impl Objects for Engine {
         namespace: &str,
         object: Value,
     ) -> Result<Arc<Stored>, Status> {
-        let (mut object, _) = kind.decode(object, Strictness::Ignore)?;
+        let (mut object, _) =
+            kind.decode(object, Strictness::Ignore).map_err(|error| kind.cannot_be_handled(&error))?;
         kind.default(&mut object);
         let target = target_of(kind, namespace, "");
         let created =
@@ -84,7 +85,7 @@ impl Objects for Engine {
     ) -> Result<Arc<Stored>, Status> {
         let mut change = ClosureChange { change, kind };
         let target = target_of(kind, namespace, name);
-        let options = write_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
+        let options = write_options(context.internal || (subresource == "status" && kind.rules.tracks_usage));
         let Updated { object, .. } =
             self.update_object(context, &target, subresource, &mut change, &options, RunAdmission::No).await?;
         self.body_to_stored(kind, object)

@@ -64,7 +64,7 @@ impl FieldManager<'_> {
         let (version, name) = (version(self.kind, self.subresource), self.name());
         let applied = self.author(&version, &name).apply(self, live, desired, self.options.force).await;
         applied.map_err(|rejection| match rejection {
-            ApplyError::Misfit(errors) => {
+            ApplyError::SchemaMismatch(errors) => {
                 let (namespace, name, gvk) = (meta::namespace(desired), meta::name(desired), self.kind.gvk());
                 let reason = ownership::format_violations(&errors);
                 let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {reason}");
@@ -87,7 +87,8 @@ impl FieldManager<'_> {
         let from = self.engine.kind_in_version(self.kind, from).ok_or_else(Status::unknown_resource)?;
         let to = self.engine.kind_in_version(self.kind, to).ok_or_else(Status::unknown_resource)?;
         // Conversion needs a decoded object, and a merged or pruned one is not decoded yet.
-        let (object, _) = from.decode_merged(object, Strictness::Ignore)?;
+        let (object, _) =
+            from.decode_merged(object, Strictness::Ignore).map_err(|error| from.cannot_be_handled(&error))?;
         self.engine.components()?.converter.convert(&from, &to, object).await
     }
 }
@@ -133,7 +134,7 @@ fn version(kind: &Kind, subresource: &str) -> Version {
         api_version: kind.api_version(),
         schema: kind.schema.clone(),
         ty: kind.ty,
-        evolves: kind.custom.is_some(),
+        is_mutable: kind.custom.is_some(),
         ignored: ignored_fields(kind, subresource),
     }
 }

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde_json::Value;
 use trireme_kinds::{Empties, Kind};
+use trireme_machinery::codec::StrictError;
 use trireme_machinery::codec::{self, Format};
 use trireme_machinery::field;
 use trireme_machinery::go;
@@ -24,9 +25,6 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// The accepted content types of patches.
 const ACCEPTED_MEDIA_TYPES: [&str; 4] =
     ["application/json-patch+json", "application/merge-patch+json", STRATEGIC, apply::APPLY_MEDIA_TYPE];
-
-/// The prefix of errors about a JSON patch's operations.
-const JSON_PATCH_PREFIX: &str = "json patch ";
 
 enum PatchType {
     Json(patch::json::Patch),
@@ -63,14 +61,12 @@ impl<'a> Patch<'a> {
         let options = WriteOptions::read(request, "PatchOptions")?;
         let parsed =
             codec::parse(Format::Json, &request.body).map_err(|_| Status::bad_request("invalid JSON patch"))?;
-        let mut strict_errors = parsed.duplicates;
+        let mut strict_errors = codec::messages(&parsed.duplicates);
         let patch_type = match patch_type {
             "application/json-patch+json" => {
                 let decoded = patch::json::Patch::decode(&parsed.value).map_err(|error| patch::status(&error))?;
-                let unknown =
-                    decoded.complaints.iter().map(|text| text.trim_start_matches(JSON_PATCH_PREFIX).to_owned());
-                strict_errors = text::sort_errors(&request.body, strict_errors, unknown.collect());
-                strict_errors.iter_mut().for_each(|error| error.insert_str(0, JSON_PATCH_PREFIX));
+                let errors = text::sort_errors(&request.body, parsed.duplicates, decoded.strict_errors.clone());
+                strict_errors = errors.iter().map(|error| format!("json patch {error}")).collect();
                 PatchType::Json(decoded)
             }
             "application/merge-patch+json" => PatchType::Merge,
@@ -132,9 +128,10 @@ impl<'a> Patch<'a> {
         let empty_fields = Empties::of(self.kind, &patched);
 
         let trusted: Vec<_> = self.trusted.iter().map(|name| (*name, tree::remove(&mut patched, &[name]))).collect();
-        let decode = if is_strategic { decode::decode_patched } else { decode::decode };
+        let decode = if is_strategic { Kind::decode_merged } else { Kind::decode };
         let decoded = decode(self.kind, patched, self.options.validation.strictness());
-        let (mut object, unknown_fields) = decoded.map_err(|error| self.undecodable_patch(old, &error))?;
+        let decoded = decoded.map_err(|error| self.invalid_patch(old, &error.to_string(), || self.recompute(old)))?;
+        let (mut object, unknown_fields) = decode::with_type_meta(self.kind, decoded);
         for (name, value) in trusted {
             if let Some(value) = value {
                 object[name] = value;
@@ -152,9 +149,10 @@ impl<'a> Patch<'a> {
     }
 
     /// Rejects duplicate and unknown fields, or warns about them, as the `fieldValidation` parameter specifies.
-    fn report_strict_errors(&self, old: &Value, unknown_fields: Vec<String>) -> Result<(), Status> {
+    fn report_strict_errors(&self, old: &Value, unknown_fields: Vec<StrictError>) -> Result<(), Status> {
         let unknown_fields = self.sort_unknown_fields(old, unknown_fields);
-        let strict_errors: Vec<String> = self.strict_errors.iter().cloned().chain(unknown_fields).collect();
+        let strict_errors: Vec<String> =
+            self.strict_errors.iter().cloned().chain(codec::messages(&unknown_fields)).collect();
 
         match self.options.validation {
             FieldValidation::Strict if !strict_errors.is_empty() => {
@@ -164,14 +162,6 @@ impl<'a> Patch<'a> {
             FieldValidation::Strict | FieldValidation::Ignore => {}
         }
         Ok(())
-    }
-
-    /// The error for a patched object that cannot be decoded. Upstream's lacks the prefix that it has for a request's body.
-    fn undecodable_patch(&self, old: &Value, error: &Status) -> Status {
-        let Kind { kind, version, .. } = self.kind;
-        let prefix = format!("{kind} in version \"{version}\" cannot be handled as a {kind}: ");
-        let reason = error.message.strip_prefix(&prefix).unwrap_or(&error.message);
-        self.invalid_patch(old, reason, || self.recompute(old))
     }
 
     /// Recomputes the patched object for an error message, so that successful patches need not keep a copy.
@@ -200,14 +190,14 @@ impl<'a> Patch<'a> {
     }
 
     /// Sorts unknown fields into the order in which upstream reports them.
-    fn sort_unknown_fields(&self, old: &Value, mut unknown: Vec<String>) -> Vec<String> {
+    fn sort_unknown_fields(&self, old: &Value, mut unknown: Vec<StrictError>) -> Vec<StrictError> {
         if unknown.len() < 2 {
             return unknown;
         }
         match self.patch_type {
             // The object is patched as a map, whose fields are reported in sorted order.
             PatchType::Strategic => {
-                unknown.sort();
+                unknown.sort_by(|a, b| a.path().cmp(&b.path()));
                 unknown
             }
             PatchType::Json(_) | PatchType::Merge => match self.render(old) {
@@ -234,7 +224,7 @@ fn unsupported_patch_type() -> Status {
 }
 
 /// The patch of a request, applied to `old`, an object of `kind`.
-pub fn apply_patch(context: &Context, kind: &Kind, request: &Request, old: &Value) -> Result<Value, Status> {
+pub(crate) fn apply_patch(context: &Context, kind: &Kind, request: &Request, old: &Value) -> Result<Value, Status> {
     Patch::read(context, kind, request)?.apply_and_decode(old)
 }
 

@@ -10,12 +10,10 @@ use std::time::Duration;
 use metrics::{Counter, Histogram, Label};
 use parking_lot::Mutex;
 use trireme_kinds::Registry;
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Status, Termination};
 
 use super::apply;
-use super::limit::TOO_MANY_REQUESTS;
 use super::native_histogram::{self, Buckets};
-use crate::error::timed_out;
 use crate::input::options::media_type;
 use crate::types::{Request, RequestInfo};
 
@@ -58,7 +56,7 @@ pub(super) fn record(kinds: &Registry, request: &Request, code: u16, elapsed: Du
 
 /// Counts a request if the server ended it to protect itself: at a concurrency limit, or at its deadline.
 pub(super) fn record_termination(kinds: &Registry, request: &Request, status: &Status) {
-    if status.message == TOO_MANY_REQUESTS || (status.code == 504 && status.message == timed_out().message) {
+    if matches!(status.termination, Some(Termination::Overload | Termination::Deadline)) {
         let mut labels = labels(label_values(kinds, request));
         labels.push(Label::new("code", status.code.to_string()));
         metrics::counter!("apiserver_request_terminations_total", labels).increment(1);

@@ -13,7 +13,8 @@ use trireme_machinery::status::Status;
 use super::ApiResponse;
 use super::engine::Engine;
 use super::limit::Permit;
-use super::stages::{Call, PANIC_MESSAGE};
+use super::stages::Call;
+use crate::error::panicked;
 use crate::types::audit::AuditGuard;
 use crate::types::{Context, Request};
 
@@ -43,7 +44,7 @@ impl Engine {
 
     /// Like [`Self::serve`], for a task that has other work. The panic's own message is in the log.
     pub(crate) fn serve_catching_panics(&self, request: &Request) -> impl Future<Output = Result<Completion, Status>> {
-        AssertUnwindSafe(self.serve(request)).catch_unwind().map_err(|_| Status::internal(PANIC_MESSAGE))
+        AssertUnwindSafe(self.serve(request)).catch_unwind().map_err(|_| panicked())
     }
 
     /// Serves a request whose body has not been read yet. The body is read only after authorization, and under the

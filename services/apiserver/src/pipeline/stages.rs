@@ -19,7 +19,7 @@ use super::engine::Engine;
 use super::limit::{Permit, is_long_running};
 use super::{ApiResponse, audit, request_metrics};
 use crate::auth::{Attributes, Selectors, impersonation};
-use crate::error::timed_out;
+use crate::error::{panicked, timed_out};
 use crate::flowcontrol::Flow;
 use crate::types::audit::{AuditGuard, AuditSettings};
 use crate::types::context::Impersonator;
@@ -28,9 +28,6 @@ use crate::types::{Context, Credentials, Request, UserInfo};
 
 /// The extra time after the client's timeout in which a request may report that it timed out.
 const TIMEOUT_GRACE: Duration = Duration::from_millis(200);
-
-/// The message for a request that panicked.
-pub(crate) const PANIC_MESSAGE: &str = "This request caused apiserver to panic. Look in the logs for details.";
 
 /// A request's state between the stages.
 pub(crate) struct Call {
@@ -85,10 +82,7 @@ impl Call {
         // A span that is deferred until the request's object is known is not entered yet.
         let span = self.context.trace.trace_parent().map_or_else(tracing::Span::none, |_| self.span.clone());
         // The panic's own message is in the log.
-        AssertUnwindSafe(work.instrument(span))
-            .catch_unwind()
-            .await
-            .unwrap_or_else(|_| Err(Status::internal(PANIC_MESSAGE)))
+        AssertUnwindSafe(work.instrument(span)).catch_unwind().await.unwrap_or_else(|_| Err(panicked()))
     }
 
     /// Cancels `work` at the deadline, unless the request is long-running.

@@ -71,8 +71,7 @@ impl Engine {
     fn release_details(&self, write: SpanId) {
         detail::release(write);
         let Ok(permit) = RELEASES.try_acquire() else { return };
-        let mut request = TakeRequest::default();
-        request.release_write = u64::from_be_bytes(write.to_bytes());
+        let request = TakeRequest { release_write: u64::from_be_bytes(write.to_bytes()) };
         let members = self.client.members().into_iter();
         let calls = join_all(members.map(|mut member| async move { drop(member.spans.take(request).await) }));
         tasks::detach(async move {

@@ -9,14 +9,13 @@ use actix_web::web::Payload;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Status, Termination};
 
 use super::accept::{self, Encoding};
 use super::encode::{self, EncodeOptions};
 use super::gzip::compress;
 use super::list_chunks::ListChunks;
 use super::{stream, websocket};
-use crate::pipeline::limit::TOO_MANY_REQUESTS;
 use crate::pipeline::{ApiResponse, Completion};
 use crate::types::{Body, Context, RawResponse, Request};
 
@@ -102,11 +101,11 @@ pub(super) fn error_response(
     if rejection.code == 404 && is_outside_api && !request.info.is_resource {
         return builder(context, 404).content_type("text/plain; charset=utf-8").body("404 page not found\n");
     }
-    if rejection.code == 429 && rejection.message == TOO_MANY_REQUESTS {
+    if rejection.termination == Some(Termination::Overload) {
         let mut response = builder(context, 429);
         set_retry_after(&mut response, rejection);
         response.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
-        return response.content_type("text/plain; charset=utf-8").body(format!("{TOO_MANY_REQUESTS}\n"));
+        return response.content_type("text/plain; charset=utf-8").body(format!("{}\n", rejection.message));
     }
     status_response(context, rejection, &options.error_encoding)
 }

@@ -25,7 +25,8 @@ use super::hold_until_sent;
 use super::middleware::Middleware;
 use super::request::{is_too_large, read_body, read_head};
 use super::{respond, websocket};
-use crate::pipeline::{Completion, Engine, PANIC_MESSAGE};
+use crate::error::panicked;
+use crate::pipeline::{Completion, Engine};
 use crate::tables::IncludeObject;
 use crate::types::{ClientChain, Context, Request, UserInfo};
 
@@ -84,9 +85,9 @@ impl Listener {
         let settings = Settings {
             workers,
             keep_alive: Duration::from_secs(90),
-            head: Duration::from_secs(32),
-            shutdown: 5,
-            retires: middleware.sends_goaway(),
+            head_timeout: Duration::from_secs(32),
+            shutdown_seconds: 5,
+            sends_goaway: middleware.sends_goaway(),
         };
         let state = State { engine, proxy, middleware: Arc::new(middleware) };
         let server = trireme_https::serve(listener, tls, settings, record_peer, move || {
@@ -144,7 +145,7 @@ async fn build_response(state: &State, http: HttpRequest, payload: Payload, mut 
             // The panic's own message is in the log.
             let context = Context::new(Default::default(), UserInfo::default());
             let options = default_options(Encoding::default());
-            respond::error_response(&context, &Request::default(), &Status::internal(PANIC_MESSAGE), &options)
+            respond::error_response(&context, &Request::default(), &panicked(), &options)
         }
     }
 }

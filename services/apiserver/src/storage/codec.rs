@@ -100,8 +100,9 @@ impl Codec {
     /// Applies defaults to an object and prunes its unknown fields.
     fn apply_defaults(&self, object: Value) -> Result<Value, ValueError> {
         let kind = &self.kind;
-        let (mut object, _) =
-            kind.decode(object, Strictness::Ignore).map_err(|status| ValueError::SchemaMismatch(Box::new(status)))?;
+        let (mut object, _) = kind
+            .decode(object, Strictness::Ignore)
+            .map_err(|error| ValueError::SchemaMismatch(Box::new(kind.cannot_be_handled(&error))))?;
         kind.default(&mut object);
         Ok(object)
     }

@@ -207,7 +207,7 @@ async fn deliver(messages: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>)
             Feed::Reset { .. } => *last,
         };
         feed.send(message).await.map_err(|_| stopped_error())?;
-        // A lagging member of an earlier release reports progress from before the start of the watch.
+        // The watch must not resume at an earlier revision if a lagging member reports its progress.
         *last = reached.max(*last);
     }
     Ok(())

@@ -90,7 +90,7 @@ impl Follower {
                         Next::Continue
                     }
                     // The leader's heads have stopped, so a lost message would go unnoticed.
-                    Some(Missing::Silent) => self.watch_store(&mut sequence, &mut hints).await?,
+                    Some(Missing::HeadOverdue) => self.watch_store(&mut sequence, &mut hints).await?,
                     None => Next::Continue,
                 },
 
@@ -134,7 +134,7 @@ impl Follower {
                 }
                 Verdict::OtherIncarnation => return self.check_restored(sequence).await,
                 // It is a duplicate, or comes from a replaced leader or from another cluster on the same bus.
-                Verdict::Known | Verdict::StaleTerm | Verdict::OtherCluster => return Ok(Next::Continue),
+                Verdict::Duplicate | Verdict::StaleTerm | Verdict::OtherCluster => return Ok(Next::Continue),
             }
         }
     }

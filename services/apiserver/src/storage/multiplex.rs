@@ -1,7 +1,7 @@
 //! Sends transactions and read index requests to one member on a shared stream.
 //!
 //! That takes much less CPU time than a unary call each. Unary calls remain for large transactions, which would delay
-//! the others, and for etcd and earlier releases of the store, which have no such stream.
+//! the others, and for etcd, which has no such stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -57,9 +57,11 @@ impl Multiplexer {
         if !self.calls.is_closed() && txn.encoded_len() <= MAX_TXN_BYTES {
             // A call on a stream has no gRPC metadata, so it carries its trace context and its quota itself.
             let parent = Hop::Store.propagate(trireme_telemetry::current()).filter(|parent| parent.sampled());
-            let mut call = Call::default();
-            call.traceparent = parent.map(String::from).unwrap_or_default();
-            call.quota = quota.unwrap_or_default().to_owned();
+            let mut call = Call {
+                traceparent: parent.map(String::from).unwrap_or_default(),
+                quota: quota.unwrap_or_default().to_owned(),
+                ..Call::default()
+            };
             call.request = Some(call::Request::Txn(txn.clone()));
 
             // `None` means that the member has no stream and has not received the call, so it is safe to send again.
@@ -116,7 +118,7 @@ async fn run(mut client: MultiplexClient<Channel>, mut calls: Calls) {
                 let reason = stream.serve(outcomes.into_inner(), &mut calls).await;
                 Err(Status::unavailable(reason.message()))
             }
-            // The member is an etcd or an earlier release. These callers and all later ones make unary calls instead.
+            // The member is an etcd. These callers and all later ones make unary calls instead.
             Err(status) if status.code() == Code::Unimplemented => {
                 calls.close();
                 Ok(None)

@@ -14,7 +14,7 @@ use trireme_service::tls::{self, CaBundle, Identity};
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::outbound::dial::{Body, Endpoint, authority};
+use crate::outbound::dial::{Body, Endpoint, SendError, authority};
 use crate::required_kinds;
 use crate::types::Objects;
 
@@ -115,7 +115,7 @@ impl Kubelets {
         headers: HeaderMap,
         body: Body,
         verify: bool,
-    ) -> Result<Response<Incoming>, Status> {
+    ) -> Result<Response<Incoming>, SendError> {
         let Location { host, port, untrusted, .. } = location;
         let config = match verify {
             _ if location.is_third_party => &self.third_party_tls,

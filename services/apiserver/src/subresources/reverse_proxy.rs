@@ -26,7 +26,7 @@ use trireme_service::tasks;
 
 use super::links::HtmlRewriter;
 use crate::auth::websocket::strip_token;
-use crate::outbound::dial::{Body, empty_body};
+use crate::outbound::dial::{Body, SendError, empty_body};
 use crate::types::Context;
 
 /// The hop-by-hop headers.
@@ -67,6 +67,17 @@ pub(super) fn query(http_request: &HttpRequest) -> String {
     if query.is_empty() { String::new() } else { format!("?{query}") }
 }
 
+/// The response to a client whose request could not be forwarded. Upstream reports an unreachable backend as
+/// unavailable, unless the client has requested an upgrade.
+fn proxy_error(error: SendError, upgrade: Option<Upgrade>) -> Status {
+    match error {
+        SendError::Unreachable(reason) if upgrade.is_none() => {
+            Status::service_unavailable(format!("error trying to reach service: {reason}"))
+        }
+        error => error.into(),
+    }
+}
+
 /// Forwards the request with `send`, adding `X-Forwarded-*` headers, and returns the response or joins the upgraded
 /// connections.
 pub(super) async fn forward_request(
@@ -74,7 +85,7 @@ pub(super) async fn forward_request(
     context: &Context,
     http_request: &HttpRequest,
     unread_body: &UnreadBody,
-    send: impl AsyncFnOnce(Method, &str, HeaderMap, Body) -> Result<http::Response<Incoming>, Status>,
+    send: impl AsyncFnOnce(Method, &str, HeaderMap, Body) -> Result<http::Response<Incoming>, SendError>,
 ) -> Result<HttpResponse, Status> {
     let upgrade = Upgrade::requested(http_request);
     let method = Method::from_bytes(http_request.method().as_str().as_bytes())
@@ -101,13 +112,8 @@ pub(super) async fn forward_request(
     } else {
         empty_body()
     };
-    let backend_response = send(method, &proxy_target.path, headers, body).await.map_err(|status| {
-        // Dial errors are worded differently for proxies than for kubelets. Other errors stay unchanged.
-        match status.message.strip_prefix("error dialing backend: ") {
-            Some(reason) => Status::service_unavailable(format!("error trying to reach service: {reason}")),
-            None => status,
-        }
-    })?;
+    let backend_response = send(method, &proxy_target.path, headers, body).await;
+    let backend_response = backend_response.map_err(|error| proxy_error(error, upgrade))?;
     if upgrade.is_none() {
         return Ok(convert_response(backend_response, &proxy_target, context, http_request));
     }
@@ -127,7 +133,7 @@ pub(super) async fn forward_request(
             error_response.head_mut().no_chunking(true);
             Ok(error_response)
         }
-        code => Err(Status::internal(trireme_https::Error::Answer(code).to_string())),
+        code => Err(Status::internal(trireme_https::Error::InvalidResponse(code).to_string())),
     }
 }
 
@@ -296,6 +302,26 @@ mod tests {
     use tokio_util::io::StreamReader;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_unreachable_backend_is_unavailable() {
+        // The socket reserves its port, but does not listen.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let connect_timeout = std::time::Duration::from_secs(30);
+        let endpoint =
+            crate::outbound::dial::Endpoint { host: "127.0.0.1", port, tls: None, untrusted: false, connect_timeout };
+
+        for (upgrade, code, start) in [
+            (None, 503, "error trying to reach service: dial tcp 127.0.0.1:"),
+            (Some(Upgrade::WebSocket), 500, "Internal error occurred: error dialing backend: dial tcp 127.0.0.1:"),
+        ] {
+            let error = endpoint.send(http::Method::GET, "/", HeaderMap::new(), empty_body()).await.unwrap_err();
+            let status = proxy_error(error, upgrade);
+            assert!(status.code == code && status.message.starts_with(start), "{status:?}");
+        }
+    }
 
     #[tokio::test]
     async fn only_a_body_without_a_length_may_end_abruptly() {

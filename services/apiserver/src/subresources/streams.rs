@@ -56,7 +56,8 @@ fn connect_options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, S
     if gvk.kind == "PodPortForwardOptions" {
         options.insert("ports".to_owned(), json!(ports(request)?));
     }
-    kind.decode(Value::Object(options), Strictness::Ignore).map(|(options, _)| options)
+    let decoded = kind.decode(Value::Object(options), Strictness::Ignore);
+    decoded.map(|(options, _)| options).map_err(|error| kind.cannot_be_handled(&error))
 }
 
 fn ports(request: &Request) -> Result<Vec<u16>, Status> {

@@ -26,7 +26,7 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The state of one request, from its arrival to its audit event. The request owns it, and nothing in it outlives the
 /// request.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// The request's attributes.
     pub(crate) info: RequestInfo,
     /// The user, after authentication and impersonation.
@@ -118,7 +118,7 @@ impl Drop for Wait<'_> {
 
 impl Context {
     /// A context for a request of `user`.
-    pub fn new(info: RequestInfo, user: UserInfo) -> Self {
+    pub(crate) fn new(info: RequestInfo, user: UserInfo) -> Self {
         Self {
             info,
             user,

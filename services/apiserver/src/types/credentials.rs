@@ -11,7 +11,7 @@ pub(crate) const INVALID_TOKEN: &str = "invalid bearer token";
 
 /// The credentials of a REST or gRPC request.
 #[derive(Clone, Default)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// The peer's certificate chain. The TLS layer has checked that the peer holds the leaf's key.
     pub(crate) chain: ClientChain,
     /// The `Authorization` header.

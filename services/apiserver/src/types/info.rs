@@ -8,7 +8,7 @@ use trireme_machinery::gvk::{self, GroupResource};
 ///
 /// For a path outside of `/api` and `/apis` only `verb` (the lower-case method) and `path` are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RequestInfo {
+pub(crate) struct RequestInfo {
     /// Whether the path names a resource (known or not).
     pub(crate) is_resource: bool,
     /// The requested path.
@@ -97,7 +97,7 @@ impl RequestInfo {
     }
 
     /// Builds the attributes of a gRPC or internal request, whose parts are already known.
-    pub fn resource(verb: &str, group: &str, version: &str, resource: &str) -> Self {
+    pub(crate) fn resource(verb: &str, group: &str, version: &str, resource: &str) -> Self {
         Self {
             is_resource: true,
             verb: verb.to_owned(),

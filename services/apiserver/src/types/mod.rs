@@ -19,13 +19,13 @@ pub(crate) mod user;
 mod warnings;
 
 pub(crate) use client_chain::ClientChain;
-pub use context::Context;
+pub(crate) use context::Context;
 pub(crate) use credentials::{Authenticated, Credentials};
 pub(crate) use derived::Derived;
-pub use info::RequestInfo;
+pub(crate) use info::RequestInfo;
 pub(crate) use objects::{Documents, LinkedWrite, LinkedWrites, Objects, Reader};
 pub(crate) use pairs::{Pairs, Strings};
-pub use request::Request;
+pub(crate) use request::Request;
 pub(crate) use request::{Body, DocumentResponse, RawResponse};
 pub(crate) use stored::{Stored, TypeMeta};
-pub use user::UserInfo;
+pub(crate) use user::UserInfo;

@@ -14,37 +14,37 @@ use super::{Credentials, RequestInfo};
 
 /// A REST or gRPC request.
 #[derive(Debug, Clone, Default)]
-pub struct Request {
+pub(crate) struct Request {
     /// The request's attributes.
-    pub info: RequestInfo,
+    pub(crate) info: RequestInfo,
     /// The decoded query parameters, in order. For gRPC, the verb's options in the same form.
-    pub query: Vec<(String, String)>,
+    pub(crate) query: Vec<(String, String)>,
     /// The body.
-    pub body: Bytes,
+    pub(crate) body: Bytes,
     /// The body's media type with its parameters; empty if unspecified.
-    pub content_type: String,
+    pub(crate) content_type: String,
     /// Its `Accept` header.
-    pub accept: String,
+    pub(crate) accept: String,
     /// Whether the client accepts gzip responses.
-    pub gzip: bool,
+    pub(crate) gzip: bool,
     /// Its credentials.
-    pub credentials: Credentials,
+    pub(crate) credentials: Credentials,
     /// Its `User-Agent`.
-    pub user_agent: String,
+    pub(crate) user_agent: String,
     /// The client's IP address.
-    pub source: Option<IpAddr>,
+    pub(crate) source: Option<IpAddr>,
     /// Its `Audit-ID`.
-    pub audit_id: Option<String>,
+    pub(crate) audit_id: Option<String>,
     /// The gRPC method, for a gRPC request.
-    pub rpc: Option<&'static str>,
+    pub(crate) rpc: Option<&'static str>,
     /// Its `traceparent`.
-    pub traceparent: Option<TraceParent>,
+    pub(crate) traceparent: Option<TraceParent>,
     /// Identifies the command that sent it, as kubectl's `Kubectl-Session` does.
-    pub session: Option<String>,
+    pub(crate) session: Option<String>,
     /// Its `If-None-Match`.
-    pub if_none_match: Option<String>,
+    pub(crate) if_none_match: Option<String>,
     /// The shard lease that fences its write.
-    pub fence: Option<Fence>,
+    pub(crate) fence: Option<Fence>,
 }
 
 // === impl Request ===

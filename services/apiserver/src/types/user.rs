@@ -42,7 +42,7 @@ pub(crate) mod extra {
 
 /// The user that makes a request. Its JSON is `authentication.k8s.io/v1` `UserInfo`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UserInfo {
+pub(crate) struct UserInfo {
     /// The name, unique among active users.
     #[serde(rename = "username", default, skip_serializing_if = "String::is_empty")]
     pub(crate) name: String,

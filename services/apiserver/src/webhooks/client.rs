@@ -55,11 +55,13 @@ pub(crate) struct CallError {
     pub(crate) code: Option<u16>,
     /// Whether a retry may succeed.
     pub(super) retryable: bool,
+    /// Whether the deadline has passed before the response.
+    pub(crate) timed_out: bool,
 }
 
 impl From<String> for CallError {
     fn from(reason: String) -> Self {
-        Self { reason, code: None, retryable: false }
+        Self { reason, code: None, retryable: false, timed_out: false }
     }
 }
 
@@ -75,7 +77,7 @@ impl From<Status> for CallError {
             || status.is_timeout()
             || status.is_too_many_requests()
             || status.retry_after_seconds().is_some();
-        Self { reason: status.message, code: Some(status.code), retryable }
+        Self { reason: status.message, code: Some(status.code), retryable, timed_out: false }
     }
 }
 
@@ -118,7 +120,8 @@ impl Clients {
         let path = format!("{}{query}", target.path);
 
         let result = timeout_at(deadline, self.exchange_with_retries(target, &path, body)).await;
-        let result = result.unwrap_or_else(|_| Err("context deadline exceeded".to_owned().into()));
+        let result = result
+            .unwrap_or_else(|_| Err(CallError { timed_out: true, .."context deadline exceeded".to_owned().into() }));
         let response = result.map_err(|error| CallError {
             reason: format!("Post \"{}{path}\": {}", target.origin, error.reason),
             ..error
@@ -203,6 +206,7 @@ impl Clients {
         };
         let transport_error = |error: &(dyn std::error::Error + 'static)| CallError {
             reason: errors::describe(error, &address),
+            timed_out: false,
             code: None,
             // A retry may reach another endpoint.
             retryable: errors::has_kind(error, io::ErrorKind::ConnectionReset),
@@ -226,7 +230,7 @@ impl Clients {
         let name = target.service.as_ref().map(|service| service.host()).or_else(|| connection.server_name.clone());
         // Use one connection per concurrent request. HTTP/2 would send all of them to the endpoint that responded
         // first.
-        let settings = Https { name, patience: TIMEOUT, plain: connection.plaintext, http2: false };
+        let settings = Https { name, connect_timeout: TIMEOUT, plain: connection.plaintext, http2: false };
         let connector = settings.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Pool::new(connector);
         self.client.put_without_ttl(key, client.clone());

@@ -14,7 +14,7 @@ pub(crate) mod response;
 pub(crate) mod review;
 pub(crate) mod target;
 
-pub(crate) use client::Clients;
+pub(crate) use client::{CallError, Clients};
 pub(crate) use identity::Identities;
 pub(crate) use remote::{RemoteWebhook, RetryPolicy};
 pub(crate) use target::Target;

@@ -88,27 +88,32 @@ impl RemoteWebhook {
         review: &Value,
         deadline: Instant,
         retry: &RetryPolicy,
-    ) -> Result<T, String> {
+    ) -> Result<T, CallError> {
         let response = self.call(review.to_string().into(), deadline, retry).await?;
         Ok(response.decode::<StatusReview<T>>(&meta::gvk(review))?.status)
     }
 
     /// Posts a body, retrying until there is a response or the attempts are exhausted.
-    pub(crate) async fn call(&self, body: Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Response, String> {
+    pub(crate) async fn call(
+        &self,
+        body: Bytes,
+        deadline: Instant,
+        retry: &RetryPolicy,
+    ) -> Result<Response, CallError> {
         let mut backoff =
             Backoff::new(retry.initial_backoff, MAX_BACKOFF).with_factor(BACKOFF_FACTOR).with_jitter(JITTER);
         for _ in 1..MAX_ATTEMPTS {
-            let CallError { reason, retryable, .. } = match self.attempt(&body, deadline, retry).await {
+            let error = match self.attempt(&body, deadline, retry).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let next = Instant::now() + backoff.next_delay();
-            if !(retryable || retry.retry_all_errors) || next >= deadline {
-                return Err(reason);
+            if !(error.retryable || retry.retry_all_errors) || next >= deadline {
+                return Err(error);
             }
             sleep_until(next).await;
         }
-        self.attempt(&body, deadline, retry).await.map_err(|error| error.reason)
+        self.attempt(&body, deadline, retry).await
     }
 
     async fn attempt(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Response, CallError> {

@@ -47,7 +47,8 @@ async fn review(server: &TestServer) -> Result<bool, String> {
     let retry =
         RetryPolicy { attempt_timeout: timeout, initial_backoff: Duration::from_millis(1), retry_all_errors: false };
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview"});
-    let status: ReviewStatus = remote.review(&review, Instant::now() + timeout, &retry).await?;
+    let status: ReviewStatus =
+        remote.review(&review, Instant::now() + timeout, &retry).await.map_err(|error| error.reason)?;
     Ok(status.allowed)
 }
 

@@ -12,9 +12,9 @@ use super::addresses::{self, Allocator};
 use super::publisher::{self, Publisher};
 use super::router::{self, Backend, Router};
 use crate::address_pool::AddressPool;
-use crate::inventory;
 use crate::objects::{NodeExt as _, ServiceExt as _, annotation};
 use crate::provider::{LoadBalancer, LoadBalancers, Rejected, Warning};
+use trireme_machine::inventory;
 
 /// The port of kube-proxy's `/healthz`.
 const PROXY_HEALTH_PORT: u16 = 10256;

@@ -37,8 +37,7 @@ impl Machines for AgentSocket {
     }
 
     async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let mut request = DeleteNodeRequest::default();
-        request.name = name.to_owned();
+        let request = DeleteNodeRequest { name: name.to_owned() };
         let request = &request;
         let delete = |mut client: Client| async move { client.delete_node(request.clone()).await };
         with_timeout(Agent::at(&self.0)?.call(delete)).await.map(drop)

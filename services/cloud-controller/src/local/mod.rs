@@ -11,7 +11,6 @@
 //! | `instances` | which instances exist, and the table `cloud_instances` |
 
 mod addresses;
-mod agent_command;
 mod instances;
 mod load_balancers;
 mod machines;
@@ -47,8 +46,6 @@ pub(crate) async fn start(
     }
     if let Some(socket) = &args.agent_socket {
         provider.machines = Some(Arc::new(machines::AgentSocket(socket.clone())));
-    } else if !args.agent_command.is_empty() {
-        provider.machines = Some(Arc::new(agent_command::Agent(args.agent_command.clone())));
     }
     if !args.load_balancer_pool.is_empty() {
         let start = |&range| {

@@ -6,7 +6,7 @@ use trireme_service::args::parse_duration;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 #[group(id = "autoscaler")]
-pub struct Config {
+pub(crate) struct Config {
     /// How often each HorizontalPodAutoscaler is evaluated.
     #[arg(long = "horizontal-pod-autoscaler-sync-period", value_name = "DURATION", default_value = "15s",
         value_parser = parse_period)]

@@ -84,8 +84,8 @@ impl CsrSigner {
         let options = SigningOptions {
             usage: signer.usage(),
             signs: has("digital signature"),
-            enciphers: has("key encipherment"),
-            lasts: validity(spec.expiration_seconds, self.signing.max_duration),
+            key_encipherment: has("key encipherment"),
+            lifetime: validity(spec.expiration_seconds, self.signing.max_duration),
         };
         // Loaded each time, since the CA may have been renewed.
         let ca = Ca::load(&self.signing.certificate, &self.signing.key)?;

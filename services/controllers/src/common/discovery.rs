@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use trireme_client::backoff::Backoff;
 use trireme_client::{Client, Discovery, ServedResource};
+use trireme_service::backoff::Backoff;
 
 /// Retries discovery until it succeeds. `controller` names the caller in the log.
 pub(crate) async fn discover_with_retry(client: &Client, controller: &str) -> Discovery {

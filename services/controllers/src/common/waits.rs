@@ -62,7 +62,7 @@ impl ObjectWaits<'_> {
     /// Records the outcome of the requests that create and delete the object's Pods.
     pub(crate) fn requests(&self, failure: Option<&Error>) {
         let is_race = |error: &Error| {
-            error.is_conflict() || error.is_already_exists() || error.is_lease_lost() || error.is_unanswered()
+            error.is_conflict() || error.is_already_exists() || error.is_lease_lost() || error.has_no_response()
         };
         if !failure.is_some_and(is_race) {
             self.set(REFUSED, failure.map(|error| (String::new(), error.to_string())));

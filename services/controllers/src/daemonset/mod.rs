@@ -10,11 +10,11 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use trireme_client::backoff::exponential;
 use trireme_client::{
     Action, Clock, Controller, DeleteParams, EventType, Object, ObjectKey, PostParams, ReconcileError, Reconciler,
     Store,
 };
+use trireme_service::backoff::exponential;
 
 use crate::cluster::{Cluster, PODS_BY_CONTROLLER};
 use crate::common::history::{self, CurrentRevision, hash_of};

@@ -204,7 +204,7 @@ impl Deployments {
 
         // Nothing is wrong with the Deployment: it is about to be deleted, or it is now another worker's, or the
         // request got no response.
-        if error.is_namespace_terminating() || error.is_lease_lost() || error.is_unanswered() {
+        if error.is_namespace_terminating() || error.is_lease_lost() || error.has_no_response() {
             return Ok(());
         }
 

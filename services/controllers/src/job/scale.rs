@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use trireme_client::Object;
-use trireme_client::backoff::exponential;
+use trireme_service::backoff::exponential;
 
 use super::MAX_BATCH;
 use super::pod::{self, Attempt};

@@ -3,19 +3,17 @@
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
-pub use crate::compat::admission_apparmor::*;
-
 /// The deprecated annotation, which static Pods may still use.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Whether AppArmor is enabled in the kernel.
-pub fn is_enabled() -> bool {
+pub(crate) fn is_enabled() -> bool {
     std::path::Path::new("/sys/kernel/security/apparmor").exists()
         && std::fs::read_to_string("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text.starts_with('Y'))
 }
 
 /// The profile of a container: its own, else that of its annotation, else the Pod's.
-pub fn profile(pod: &Pod, container: &Container) -> Option<AppArmorProfile> {
+pub(crate) fn profile(pod: &Pod, container: &Container) -> Option<AppArmorProfile> {
     let container_profile = container.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
     let annotation_profile =
         || view::annotation(pod, &format!("{ANNOTATION}{}", container.name)).and_then(parse_annotation);
@@ -33,7 +31,7 @@ fn parse_annotation(value: &str) -> Option<AppArmorProfile> {
 }
 
 /// Returns the rejection message if the Pod's AppArmor profiles cannot be enforced.
-pub fn rejection_message(pod: &Pod, is_enabled: bool) -> Option<String> {
+pub(crate) fn rejection_message(pod: &Pod, is_enabled: bool) -> Option<String> {
     // A Pod that is already running was checked when it was admitted.
     if view::phase(pod) != "Pending" && !view::phase(pod).is_empty() {
         return None;

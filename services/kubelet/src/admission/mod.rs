@@ -3,41 +3,37 @@
 //! The scheduler does not see static Pods or Pods with a `nodeName`, and its view may be outdated. A Pod is also
 //! rejected if the node cannot confine it as its spec requires.
 
-pub mod apparmor;
+pub(crate) mod apparmor;
 mod host_ports;
 pub(crate) mod node;
 pub(crate) mod preemption;
-pub mod resize;
-pub mod sysctls;
+pub(crate) mod resize;
+pub(crate) mod sysctls;
 
 use crate::capacity::Allocatable;
+use crate::model::rejection::{Reason, Rejection};
 use crate::model::resources::pod_request;
 use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 
-pub use crate::compat::admission::*;
-
 const OS: &str = "linux";
-
-/// The reason and the message of a rejection.
-pub type Rejection = (String, String);
 
 /// The capacity and capabilities of this node.
 #[derive(Debug, Clone, Copy)]
-pub struct NodeCapabilities<'a> {
+pub(crate) struct NodeCapabilities<'a> {
     /// The resources available to Pods.
-    pub allocatable: &'a Allocatable,
+    pub(crate) allocatable: &'a Allocatable,
     /// The sysctls that Pods may set.
-    pub sysctls: &'a sysctls::Allowlist,
+    pub(crate) sysctls: &'a sysctls::Allowlist,
     /// AppArmor is enabled in the kernel.
-    pub apparmor: bool,
+    pub(crate) apparmor: bool,
     /// The runtime supports `supplementalGroupsPolicy`.
-    pub groups_policy: bool,
+    pub(crate) groups_policy: bool,
 }
 
 /// Checks whether the Pod can run alongside `others`. Covers the checks that do not need the Node object.
-pub fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
+pub(crate) fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
     if is_terminal_or_deleting(pod) {
         return None;
     }
@@ -57,22 +53,18 @@ fn is_terminal_or_deleting(pod: &Pod) -> bool {
     view::is_terminal_phase(view::phase(pod)) || pod.metadata.deletion_timestamp.is_some()
 }
 
-fn reject(reason: &str, message: impl Into<String>) -> Option<Rejection> {
-    Some((reason.to_owned(), message.into()))
-}
-
 fn check_confinement(pod: &Pod, node: NodeCapabilities<'_>) -> Option<Rejection> {
     if let Some(message) = node.sysctls.rejection_message(pod) {
-        return reject("SysctlForbidden", message);
+        return Some(Rejection::new(Reason::Sysctl, message));
     }
     if let Some(message) = apparmor::rejection_message(pod, node.apparmor) {
-        return reject("AppArmor", message);
+        return Some(Rejection::new(Reason::AppArmor, message));
     }
     let groups_policy =
         view::spec(pod).security_context.as_ref().and_then(|it| it.supplemental_groups_policy.as_deref());
     if groups_policy == Some("Strict") && !node.groups_policy {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
-        return reject("SupplementalGroupsPolicyNotSupported", message);
+        return Some(Rejection::new(Reason::GroupsPolicy, message));
     }
     None
 }
@@ -81,10 +73,10 @@ fn check_os(pod: &Pod) -> Option<Rejection> {
     let label = pod.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
     if label.is_some_and(|os| os != OS) {
         let message = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
-        return reject("PodOSSelectorNodeLabelDoesNotMatch", message);
+        return Some(Rejection::new(Reason::OsLabel, message));
     }
     if view::spec(pod).os.as_ref().is_some_and(|os| os.name != OS) {
-        return reject("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS");
+        return Some(Rejection::new(Reason::OsField, "Failed to admit pod as the OS field doesn't match node OS"));
     }
     None
 }
@@ -97,7 +89,8 @@ fn check_fit(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Optio
     let used = |cpu| active.iter().map(|other| pod_request(other, cpu)).sum::<i64>();
     let ports_in_use = || {
         let conflicts = active.iter().any(|other| host_ports::has_conflict(pod, other));
-        conflicts.then(|| predicate_failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"))
+        conflicts
+            .then(|| predicate_failed(Reason::NodePorts, "node(s) didn't have free ports for the requested pod ports"))
     };
     insufficient_resource("pods", 1, i64::try_from(active.len()).unwrap_or(i64::MAX), allocatable.pods)
         .or_else(|| insufficient_resource("cpu", pod_request(pod, true), used(true), allocatable.milli_cpu))
@@ -108,12 +101,14 @@ fn check_fit(pod: &Pod, others: &[Arc<Pod>], allocatable: &Allocatable) -> Optio
 fn insufficient_resource(resource: &str, requested: i64, used: i64, capacity: i64) -> Option<Rejection> {
     (requested > 0 && requested.saturating_add(used) > capacity).then(|| {
         let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
-        (format!("OutOf{resource}"), format!("Node didn't have enough resource: {resource}, {amounts}"))
+        let message = format!("Node didn't have enough resource: {resource}, {amounts}");
+        Rejection::new(Reason::OutOf(resource.to_owned()), message)
     })
 }
 
-fn predicate_failed(predicate: &str, detail: &str) -> Rejection {
-    (predicate.to_owned(), format!("Predicate {predicate} failed: {detail}"))
+fn predicate_failed(predicate: Reason, detail: &str) -> Rejection {
+    let message = format!("Predicate {predicate} failed: {detail}");
+    Rejection::new(predicate, message)
 }
 
 #[cfg(test)]
@@ -133,15 +128,16 @@ mod tests {
         let node =
             NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
         assert_eq!(check_pod(&pod("1"), &[pod("1")], node), None);
-        let (reason, message) = check_pod(&pod("1500m"), &[pod("1")], node).unwrap();
-        assert_eq!(reason, "OutOfcpu");
+        let Rejection { reason, message } = check_pod(&pod("1500m"), &[pod("1")], node).unwrap();
+        assert_eq!(reason.to_string(), "OutOfcpu");
         assert_eq!(message, "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000");
-        assert_eq!(check_pod(&pod("0"), &[pod("0"), pod("0")], node).unwrap().0, "OutOfpods");
+        assert_eq!(check_pod(&pod("0"), &[pod("0"), pod("0")], node).unwrap().reason.to_string(), "OutOfpods");
     }
 
     #[test]
     fn a_pod_for_another_os_is_rejected() {
-        let reason = |pod| check_os(&serde_json::from_value(pod).unwrap()).map(|(reason, _)| reason);
+        let reason =
+            |pod| check_os(&serde_json::from_value(pod).unwrap()).map(|rejection| rejection.reason.to_string());
         assert_eq!(reason(serde_json::json!({"spec": {"os": {"name": "linux"}}})), None);
         assert_eq!(reason(serde_json::json!({"spec": {"os": {"name": "windows"}}})).unwrap(), "PodOSNotSupported");
         let labelled = serde_json::json!({"metadata": {"labels": {"kubernetes.io/os": "windows"}}});
@@ -160,7 +156,10 @@ mod tests {
             let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"phase": phase}});
             Arc::new(serde_json::from_value(pod).unwrap())
         };
-        assert_eq!(check_pod(&in_phase("Pending"), &[in_phase("Running")], node).unwrap().0, "NodePorts");
+        assert_eq!(
+            check_pod(&in_phase("Pending"), &[in_phase("Running")], node).unwrap().reason.to_string(),
+            "NodePorts"
+        );
         assert_eq!(check_pod(&in_phase("Pending"), &[in_phase("Failed")], node), None);
     }
 
@@ -192,8 +191,8 @@ mod tests {
                 let mut pod = (*pod("1")).clone();
                 pod.metadata.annotations = Some([(view::CONFIG_SOURCE.to_owned(), source.to_owned())].into());
                 pod.spec.as_mut().unwrap().security_context = Some(serde_json::from_value(context.clone()).unwrap());
-                let (reason, message) = check_pod(&pod, &[], node).unwrap();
-                assert_eq!((reason.as_str(), message.as_str()), rejection);
+                let Rejection { reason, message } = check_pod(&pod, &[], node).unwrap();
+                assert_eq!((reason.to_string().as_str(), message.as_str()), rejection);
                 assert_eq!(check_pod(&pod, &[], capable).is_none(), rejection.0 != "SysctlForbidden");
             }
         }

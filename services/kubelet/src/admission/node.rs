@@ -2,8 +2,9 @@
 //!
 //! The scheduler checks the same, but it never sees a Pod that is created with a `nodeName`.
 
-use super::{Rejection, insufficient_resource, needs_admission, predicate_failed};
+use super::{insufficient_resource, needs_admission, predicate_failed};
 use crate::dra;
+use crate::model::rejection::{Reason, Rejection};
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
@@ -22,10 +23,10 @@ pub(crate) fn check(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Rejec
         return Some(rejection);
     }
     if !matches_affinity(pod, node) {
-        return Some(predicate_failed("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"));
+        return Some(predicate_failed(Reason::NodeAffinity, "node(s) didn't match Pod's node affinity/selector"));
     }
     if !tolerates_taints(pod, node) {
-        return Some(predicate_failed("TaintToleration", "node(s) had taints that the pod didn't tolerate"));
+        return Some(predicate_failed(Reason::TaintToleration, "node(s) had taints that the pod didn't tolerate"));
     }
     None
 }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     fn reason(spec: Value, taints: Value) -> Option<String> {
-        check(&pod(spec), &[], &node(taints)).map(|(reason, _)| reason)
+        check(&pod(spec), &[], &node(taints)).map(|rejection| rejection.reason.to_string())
     }
 
     #[test]
@@ -133,11 +134,11 @@ mod tests {
         let others = [requesting("example.com/fpga", "1")];
         let admit = |name, amount| check(&requesting(name, amount), &others, &node(Value::Null));
         assert_eq!([admit("example.com/fpga", "1"), admit("example.com/unlisted", "9")], [None, None]);
-        let (reason, message) = admit("example.com/fpga", "2").unwrap();
-        assert_eq!(reason, "OutOfexample.com/fpga");
+        let Rejection { reason, message } = admit("example.com/fpga", "2").unwrap();
+        assert_eq!(reason.to_string(), "OutOfexample.com/fpga");
         assert_eq!(message, "Node didn't have enough resource: example.com/fpga, requested: 2, used: 1, capacity: 2");
-        assert_eq!(admit("ephemeral-storage", "2Ki").unwrap().0, "OutOfephemeral-storage");
-        assert_eq!(admit("hugepages-2Mi", "2Mi").unwrap().0, "OutOfhugepages-2Mi");
+        assert_eq!(admit("ephemeral-storage", "2Ki").unwrap().reason.to_string(), "OutOfephemeral-storage");
+        assert_eq!(admit("hugepages-2Mi", "2Mi").unwrap().reason.to_string(), "OutOfhugepages-2Mi");
     }
 
     #[test]

@@ -17,11 +17,11 @@ use trireme_machinery::quantity::Quantity;
 
 /// Why a resize is not granted: the reason and message of the condition `PodResizePending`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PendingResize {
+pub(crate) struct PendingResize {
     /// `Deferred` if it may fit later, otherwise `Infeasible`.
-    pub reason: &'static str,
+    pub(crate) reason: &'static str,
     /// Names the insufficient resource.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 /// A version of a Pod whose resources are not granted yet.

@@ -42,7 +42,7 @@ const MAX_NAME_LENGTH: usize = 253;
 
 /// The allowed names and prefixes, each with its namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Allowlist {
+pub(crate) struct Allowlist {
     names: BTreeMap<String, &'static str>,
     prefixes: BTreeMap<String, &'static str>,
 }
@@ -50,7 +50,7 @@ pub struct Allowlist {
 impl Allowlist {
     /// The safe sysctls of this kernel release (`/proc/sys/kernel/osrelease`), plus the given names or prefixes ending
     /// in `*`.
-    pub fn new(kernel: &str, allowed_unsafe: &[String]) -> Result<Self> {
+    pub(crate) fn new(kernel: &str, allowed_unsafe: &[String]) -> Result<Self> {
         let mut list = Self::default();
         let kernel = kernel_version(kernel);
         let safe = SAFE.iter().filter(|(_, since)| kernel >= *since).map(|(name, _)| *name);
@@ -79,7 +79,7 @@ impl Allowlist {
     }
 
     /// Returns the rejection message if the Pod sets a forbidden sysctl.
-    pub fn rejection_message(&self, pod: &Pod) -> Option<String> {
+    pub(crate) fn rejection_message(&self, pod: &Pod) -> Option<String> {
         let spec = spec(pod);
         let shares_with_host = |namespace: &str| match namespace {
             "IPC" => spec.host_ipc == Some(true),
@@ -102,7 +102,7 @@ impl Allowlist {
 }
 
 /// Converts a slash-separated name, whose parts may contain dots, to the dot-separated form.
-pub fn normalized(name: &str) -> String {
+pub(crate) fn normalized(name: &str) -> String {
     match name.find(['.', '/']) {
         Some(at) if name.as_bytes()[at] == b'/' => name
             .chars()

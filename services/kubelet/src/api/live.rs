@@ -19,12 +19,13 @@ use trireme_client::events::reference;
 use trireme_client::{
     Client, Clock, DeleteParams, EventRecorder, EventType, Informer, ObjectKey, Patch, PatchParams, PostParams, Tasks,
 };
+use trireme_machinery::status::Status;
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// The API of a kubelet that has an API server.
 #[derive(Clone)]
-pub struct Live {
+pub(crate) struct Live {
     client: Client,
     node: String,
     recorder: EventRecorder,
@@ -40,7 +41,7 @@ pub struct Live {
 
 impl Live {
     /// Creates the API clients for the named node.
-    pub fn api(client: &Client, node: &str, tasks: &Tasks) -> Api {
+    pub(crate) fn api(client: &Client, node: &str, tasks: &Tasks) -> Api {
         let live = Arc::new(Self {
             client: client.clone(),
             node: node.to_owned(),
@@ -71,6 +72,7 @@ impl From<trireme_client::Error> for Error {
     fn from(error: trireme_client::Error) -> Self {
         match error {
             error if error.is_not_found() => Self::NotFound(error.to_string()),
+            error if error.status().is_some_and(is_uid_mismatch) => Self::Replaced(error.to_string()),
             error if error.is_conflict() => Self::Conflict(error.to_string()),
             error if error.is_already_exists() => Self::Exists(error.to_string()),
             error => match error.code() {
@@ -79,6 +81,15 @@ impl From<trireme_client::Error> for Error {
             },
         }
     }
+}
+
+/// Whether a write was rejected because it specified another UID than the object has.
+fn is_uid_mismatch(status: &Status) -> bool {
+    // Kubernetes reports a failed precondition as a plain conflict, which only its message tells from others.
+    if status.is_conflict() {
+        return status.message.contains("UID");
+    }
+    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.field == "metadata.uid")
 }
 
 #[async_trait]

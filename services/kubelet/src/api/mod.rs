@@ -4,9 +4,8 @@ mod live;
 mod object_cache;
 mod standalone;
 
-pub use crate::compat::api::*;
-pub use live::Live;
-pub use standalone::Standalone;
+pub(crate) use live::Live;
+pub(crate) use standalone::Standalone;
 
 use crate::error::{Error, Result};
 use async_trait::async_trait;
@@ -23,7 +22,7 @@ use trireme_service::access::Reviews;
 
 /// Objects that Pods refer to.
 #[async_trait]
-pub trait Objects: Send + Sync {
+pub(crate) trait Objects: Send + Sync {
     /// A ConfigMap, at most a few seconds old.
     async fn config_map(&self, namespace: &str, name: &str) -> Result<Arc<ConfigMap>>;
     /// A Secret, at most a few seconds old.
@@ -76,7 +75,12 @@ pub trait Objects: Send + Sync {
 }
 
 /// Fetches objects concurrently, so that later lookups find them cached.
-pub async fn prefetch(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
+pub(crate) async fn prefetch(
+    objects: &dyn Objects,
+    namespace: &str,
+    config_maps: BTreeSet<&str>,
+    secrets: BTreeSet<&str>,
+) {
     tokio::join!(
         join_all(config_maps.into_iter().map(|name| objects.config_map(namespace, name))),
         join_all(secrets.into_iter().map(|name| objects.secret(namespace, name))),
@@ -85,7 +89,7 @@ pub async fn prefetch(objects: &dyn Objects, namespace: &str, config_maps: BTree
 
 /// Write access to Pods.
 #[async_trait]
-pub trait Pods: Send + Sync {
+pub(crate) trait Pods: Send + Sync {
     /// Patches the Pod's status (strategic merge).
     async fn patch_status(&self, namespace: &str, name: &str, patch: Value) -> Result<Pod>;
     /// Deletes the Pod without a grace period, if it still has this UID.
@@ -96,7 +100,7 @@ pub trait Pods: Send + Sync {
 
 /// Access to the kubelet's Node and its Lease.
 #[async_trait]
-pub trait Nodes: Send + Sync {
+pub(crate) trait Nodes: Send + Sync {
     /// The node's object.
     async fn get(&self, name: &str) -> Result<Node>;
     /// Registers the Node.
@@ -114,7 +118,7 @@ pub trait Nodes: Send + Sync {
 }
 
 /// Records Normal or Warning events about a Pod or the node.
-pub trait Events: Send + Sync {
+pub(crate) trait Events: Send + Sync {
     /// An event about a Pod, or about one of its containers.
     fn pod(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &'static str, message: String);
     /// An event about the node.
@@ -123,15 +127,15 @@ pub trait Events: Send + Sync {
 
 /// All of the kubelet's API clients.
 #[derive(Clone)]
-pub struct Api {
+pub(crate) struct Api {
     /// See [`Objects`].
-    pub objects: Arc<dyn Objects>,
+    pub(crate) objects: Arc<dyn Objects>,
     /// See [`Pods`]; `None` in standalone mode.
-    pub pods: Option<Arc<dyn Pods>>,
+    pub(crate) pods: Option<Arc<dyn Pods>>,
     /// See [`Nodes`]; `None` in standalone mode.
-    pub nodes: Option<Arc<dyn Nodes>>,
+    pub(crate) nodes: Option<Arc<dyn Nodes>>,
     /// Authenticates and authorizes requests to the kubelet; `None` in standalone mode.
-    pub reviews: Option<Arc<dyn Reviews>>,
+    pub(crate) reviews: Option<Arc<dyn Reviews>>,
     /// See [`Events`].
-    pub events: Arc<dyn Events>,
+    pub(crate) events: Arc<dyn Events>,
 }

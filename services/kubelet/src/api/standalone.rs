@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 /// Has no objects, and writes events to the log.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Standalone;
+pub(crate) struct Standalone;
 
 impl Standalone {
     /// The API of a standalone kubelet.
-    pub fn api() -> Api {
+    pub(crate) fn api() -> Api {
         Api { objects: Arc::new(Self), pods: None, nodes: None, reviews: None, events: Arc::new(Self) }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// How cgroups are created. The kubelet and the container runtime must agree on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Driver {
+pub(crate) enum Driver {
     /// As directories in /sys/fs/cgroup.
     Cgroupfs,
     /// As systemd units.
@@ -13,7 +13,7 @@ pub enum Driver {
 }
 
 /// Parses the name of a driver.
-pub fn driver(name: &str) -> Result<Driver> {
+pub(crate) fn driver(name: &str) -> Result<Driver> {
     match name {
         "cgroupfs" => Ok(Driver::Cgroupfs),
         "systemd" => Ok(Driver::Systemd),

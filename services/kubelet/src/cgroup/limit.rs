@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub(super) const UNLIMITED: u64 = 1 << 62;
 
 /// The lowest memory limit of the cgroup `root` and its visible ancestors. The kubelet's own cgroup does not count.
-pub fn memory_limit(root: &str) -> Option<i64> {
+pub(crate) fn memory_limit(root: &str) -> Option<i64> {
     let mount = Path::new(files::MOUNT);
     let (_, limit) = match files::is_unified() {
         true => lowest_limit(mount, Path::new(root), "memory.max"),

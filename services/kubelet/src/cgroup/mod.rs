@@ -14,12 +14,11 @@ mod usage;
 mod v1;
 mod v2;
 
-pub use driver::{Driver, driver};
+pub(crate) use driver::{Driver, driver};
 pub(crate) use files::{is_in_user_namespace, is_unified};
-pub use limit::memory_limit;
+pub(crate) use limit::memory_limit;
 pub(crate) use usage::{Cpu, Memory, Reader, Usage};
 
-use crate::capacity::Allocatable;
 use crate::error::{Error, Result};
 use crate::model::qos::{self, Class};
 use crate::model::resources::{self, PodLimits};
@@ -58,7 +57,7 @@ trait Hierarchy: Send + Sync {
 }
 
 /// The cgroups of a node's Pods.
-pub struct Cgroups {
+pub(crate) struct Cgroups {
     root: PathBuf,
     driver: Driver,
     hierarchy: Box<dyn Hierarchy>,
@@ -69,15 +68,8 @@ pub struct Cgroups {
 }
 
 impl Cgroups {
-    /// Creates the cgroups of the QoS classes below `root` (`--cgroup-root`), and limits them to `allocatable`.
-    pub fn new(root: &str, driver: Driver, allocatable: Allocatable) -> Result<Self> {
-        let cgroups = Self::with_policy(root, driver, CgroupPolicy::default())?;
-        cgroups.limit_all_pods(allocatable.milli_cpu, allocatable.memory, None)?;
-        Ok(cgroups)
-    }
-
-    /// Creates the cgroups of the QoS classes, without limits.
-    pub(crate) fn with_policy(root: &str, driver: Driver, policy: CgroupPolicy) -> Result<Self> {
+    /// Creates the cgroups of the QoS classes below `root` (`--cgroup-root`), without limits.
+    pub(crate) fn new(root: &str, driver: Driver, policy: CgroupPolicy) -> Result<Self> {
         let unified = files::is_unified();
         if !unified && policy.single_process_oom_kill == Some(false) {
             return Err(Error::Config("singleProcessOOMKill must not be explicitly set to false on cgroup v1".into()));
@@ -162,7 +154,7 @@ impl Cgroups {
     }
 
     /// The `cgroup_parent` of the Pod's sandbox.
-    pub fn parent_of(&self, pod: &Pod) -> String {
+    pub(crate) fn parent_of(&self, pod: &Pod) -> String {
         let path = self.driver.actual_path(&self.pod_path(pod));
         let parent = match self.driver {
             Driver::Cgroupfs => path.as_os_str(),
@@ -177,7 +169,7 @@ impl Cgroups {
     }
 
     /// Creates the cgroup of a Pod, or updates its limits.
-    pub fn ensure_pod_cgroup(&self, pod: &Pod) -> Result<()> {
+    pub(crate) fn ensure_pod_cgroup(&self, pod: &Pod) -> Result<()> {
         self.set_limits(pod, &resources::pod_limits(pod))
     }
 
@@ -211,7 +203,7 @@ impl Cgroups {
     }
 
     /// Removes the cgroup of a Pod that has stopped.
-    pub fn remove(&self, pod: &Pod) -> Result<()> {
+    pub(crate) fn remove(&self, pod: &Pod) -> Result<()> {
         let path = self.driver.actual_path(&self.pod_path(pod));
         timed("destroy", || self.hierarchy.remove(&path)).or_else(|_| {
             // A container start that was cancelled can leave a `runc init` behind, unknown to the runtime.
@@ -221,12 +213,12 @@ impl Cgroups {
     }
 
     /// Sets the CPU weight of the Burstable class to the sum of its Pods' requests.
-    pub fn set_burstable_weight(&self, milli_cpu: i64) -> Result<()> {
+    pub(crate) fn set_burstable_weight(&self, milli_cpu: i64) -> Result<()> {
         self.ensure(&self.class_path(Class::Burstable), &Limits::from_cpu_request(milli_cpu))
     }
 
     /// The cgroups of unknown Pods, by UID, for [`Cgroups::remove_at`].
-    pub fn orphans(&self, is_known: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<PathBuf>> {
+    pub(crate) fn orphans(&self, is_known: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<PathBuf>> {
         let mut orphans: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for class in [Class::Guaranteed, Class::Burstable, Class::BestEffort] {
             let parent = self.driver.actual_path(&self.class_path(class));
@@ -240,7 +232,7 @@ impl Cgroups {
     }
 
     /// Removes one of the [`Cgroups::orphans`].
-    pub fn remove_at(&self, path: &Path) -> Result<()> {
+    pub(crate) fn remove_at(&self, path: &Path) -> Result<()> {
         timed("destroy", || self.hierarchy.remove(path))
     }
 }

@@ -3,7 +3,7 @@
 use super::file::File;
 
 /// Each flag overrides the field of the same name.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(crate) struct FieldFlags {
     #[arg(long, hide = true)]
     container_log_max_files: Option<usize>,

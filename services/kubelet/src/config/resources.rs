@@ -18,7 +18,7 @@ const LEVELS: [&str; 6] =
 
 /// Flags for reservations, eviction, image garbage collection and cgroups.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ResourceFlags {
+pub(crate) struct ResourceFlags {
     /// Use defaults for a disk shared with other workloads, as on a developer machine: a full disk neither evicts Pods
     /// nor removes images
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]

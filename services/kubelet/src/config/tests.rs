@@ -133,10 +133,22 @@ fn the_settings_of_kind_are_accepted() {
 
 #[test]
 fn deprecated_flags_set_their_fields() {
-    use clap::{Args as _, FromArgMatches as _};
-    let command = FieldFlags::augment_args(clap::Command::new("x"));
-    let matches = command.get_matches_from(["x", "--fail-cgroupv1", "--sync-frequency", "3s"]);
-    let flags = Flags::parse_from(["x", "--hostname-override=n1"]);
-    let config = Config::resolve_with(&flags, FieldFlags::from_arg_matches(&matches).unwrap()).unwrap();
+    let flags = Flags::parse_from(["x", "--hostname-override=n1", "--fail-cgroupv1", "--sync-frequency", "3s"]);
+    let config = Config::resolve(&flags).unwrap();
     assert_eq!((config.fail_cgroup_v1, config.sync_period), (true, Duration::from_secs(3)));
+}
+
+/// The kubelet applies its defaults after parsing, so that its configuration file can override them. The list of
+/// released flags therefore lacks them.
+#[test]
+fn released_defaults_are_kept() {
+    let config = Config::resolve(&Flags::parse_from(["kubelet", "--hostname-override=node"])).unwrap();
+    macro_rules! describe {
+        ($($field:ident)+) => { [$(format!("{}: {:?}", stringify!($field), config.$field)),+] };
+    }
+    let lines = describe!(
+        address cgroup_root cluster_domain healthz lease_seconds log_max_bytes log_max_files max_pods parallel_pulls
+        pod_log_dir port pressure_period root_dir runtime_endpoint status_frequency trace_window
+    );
+    trireme_testkit::released::check("kubelet-defaults", &lines).unwrap();
 }

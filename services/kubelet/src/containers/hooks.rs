@@ -47,7 +47,7 @@ pub(crate) async fn run(
         let host = tcp.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| ip.to_owned());
         let port = crate::probe::resolve_port(&tcp.port, container).map_err(|error| error.to_string())?;
         let check = Check::Tcp(host, port);
-        return check.run(cri, container_id, CONNECT_TIMEOUT).await.map_err(|failure| format!("{failure:?}"));
+        return check.run(cri, container_id, CONNECT_TIMEOUT).await.map(drop).map_err(|failure| format!("{failure:?}"));
     }
     Err(format!("invalid handler: {handler:?}"))
 }

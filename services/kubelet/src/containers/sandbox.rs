@@ -46,7 +46,7 @@ pub(crate) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandb
 
 /// Has the DRA drivers prepare the Pod's claims. A failure is also recorded as an event.
 pub(crate) async fn prepare_claims(host: &Host, pod: &Pod) -> Result<()> {
-    let outcome = match &host.config.claims {
+    let outcome = match &host.claims {
         Some(claims) => claims.prepare(pod).await,
         None if view::spec(pod).resource_claims.as_ref().is_none_or(Vec::is_empty) => Ok(()),
         None => Err(crate::error::Error::Pod("resourceClaims need an API server".to_owned())),

@@ -122,7 +122,7 @@ async fn build_config(
 ) -> Result<pb::ContainerConfig, Error> {
     let downward_values = host.downward_values(&sandbox.ips);
     let services = host.services_for(pod).await;
-    let env = env::make_with_volumes(pod, container, &downward_values, &*host.api.objects, &services, volumes).await?;
+    let env = env::make(pod, container, &downward_values, &*host.api.objects, &services, volumes).await?;
     let mut mounts = {
         let root = host.volumes.clone();
         let (pod, container, volumes, env) = (pod.clone(), container.clone(), volumes.clone(), env.clone());
@@ -158,14 +158,10 @@ async fn build_config(
         },
     )?;
     config.devices = crate::volumes::devices(container, volumes)?;
-    if let Some(devices) = &host.config.devices {
-        devices
-            .prepare(pod, container)
-            .await?
-            .into_iter()
-            .for_each(|response| crate::devices::apply(response, &mut config));
+    for response in host.devices.prepare(pod, container).await? {
+        crate::devices::apply(response, &mut config);
     }
-    if let Some(claims) = &host.config.claims {
+    if let Some(claims) = &host.claims {
         let claims = claims.of_container(pod, container)?;
         for name in claims.iter().flat_map(Claim::cdi_ids) {
             host.cri.identity().require("CDI devices", &CDI_MIN_VERSIONS)?;

@@ -3,8 +3,8 @@
 //! [`Cri`] is the client. Each call has a timeout, and calls that change something open a child span of the sync
 //! (`cri.RunPodSandbox`, …). [`state`] reads a Pod's state, and [`names`] has the labels that identify its containers.
 
-pub mod names;
-pub mod state;
+pub(crate) mod names;
+pub(crate) mod state;
 mod transport;
 
 pub(crate) use transport::traced_request;
@@ -29,7 +29,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A CRI client. Cheap to clone; reconnects automatically after the runtime restarts.
 #[derive(Clone)]
-pub struct Cri {
+pub(crate) struct Cri {
     services: Services,
     identity: Arc<Identity>,
     pub(crate) activity: Arc<Activity>,
@@ -46,11 +46,11 @@ pub(crate) struct Activity {
 
 /// The name and version of a runtime.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// Such as `containerd`: the scheme of container ids.
-    pub name: String,
+    pub(crate) name: String,
     /// Such as `1.6.20`.
-    pub version: String,
+    pub(crate) version: String,
 }
 
 impl Identity {
@@ -75,7 +75,7 @@ impl Identity {
     }
 
     /// Whether it may have an event stream. containerd before 1.7 has none, and logs an error for each request.
-    pub fn may_support_events(&self) -> bool {
+    pub(crate) fn may_support_events(&self) -> bool {
         let mut numbers = self.version.trim_start_matches('v').split('.').map(|part| part.parse::<u32>().ok());
         match (self.name.as_str(), numbers.next().flatten(), numbers.next().flatten()) {
             ("containerd", Some(major), Some(minor)) => (major, minor) >= (1, 7),
@@ -86,11 +86,11 @@ impl Identity {
 
 impl Cri {
     /// Like [`Cri::connect`], but waits for a runtime that is still starting. One without CRI v1 is rejected at once.
-    pub async fn wait_for(endpoint: &str, timeout: Duration) -> Result<Self> {
+    pub(crate) async fn wait_for(endpoint: &str, timeout: Duration) -> Result<Self> {
         let deadline = tokio::time::Instant::now() + timeout;
         loop {
             match Self::connect(endpoint).await {
-                Err(Error::Runtime { answers: false, reason, .. }) if tokio::time::Instant::now() < deadline => {
+                Err(Error::Runtime { is_permanent: false, reason, .. }) if tokio::time::Instant::now() < deadline => {
                     tracing::debug!(endpoint, reason, "waiting for the container runtime");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -100,9 +100,10 @@ impl Cri {
     }
 
     /// Connects, and checks that the runtime serves CRI v1.
-    pub async fn connect(endpoint: &str) -> Result<Self> {
+    pub(crate) async fn connect(endpoint: &str) -> Result<Self> {
         let services = Services::new(endpoint)?;
-        let unavailable = |reason: String| Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: false };
+        let unavailable =
+            |reason: String| Error::Runtime { endpoint: endpoint.to_owned(), reason, is_permanent: false };
         let version = pb::VersionRequest { version: "0.1.0".into() };
         let response = tokio::time::timeout(Duration::from_secs(10), services.runtime().version(version))
             .await
@@ -111,7 +112,7 @@ impl Cri {
                 tonic::Code::Unimplemented => Error::Runtime {
                     endpoint: endpoint.to_owned(),
                     reason: "it does not serve runtime.v1.RuntimeService".into(),
-                    answers: true,
+                    is_permanent: true,
                 },
                 _ => unavailable(transport::root_cause(&status)),
             })?
@@ -131,12 +132,12 @@ impl Cri {
     }
 
     /// Name and version of the runtime.
-    pub fn identity(&self) -> &Identity {
+    pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
 
     /// Queries the runtime for its current name and version.
-    pub async fn version(&self) -> Result<Identity> {
+    pub(crate) async fn version(&self) -> Result<Identity> {
         let request = pb::VersionRequest { version: "0.1.0".into() };
         let call = async { self.services.runtime().version(request).await };
         Ok(Identity::from_response(self.call("Version", Duration::from_secs(10), call).await?))
@@ -182,13 +183,13 @@ impl Cri {
     }
 
     /// Conditions `RuntimeReady` and `NetworkReady`.
-    pub async fn status(&self) -> Result<pb::StatusResponse> {
+    pub(crate) async fn status(&self) -> Result<pb::StatusResponse> {
         let request = pb::StatusRequest { verbose: false };
         self.call("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
     }
 
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
-    pub async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
+    pub(crate) async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
         let call = async { self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await };
         let timed_out = |_| Err(Status::deadline_exceeded("no response"));
         match tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(timed_out) {
@@ -202,7 +203,7 @@ impl Cri {
     }
 
     /// Starts a sandbox and returns its ID.
-    pub async fn run_pod_sandbox(&self, config: pb::PodSandboxConfig, handler: &str) -> Result<String> {
+    pub(crate) async fn run_pod_sandbox(&self, config: pb::PodSandboxConfig, handler: &str) -> Result<String> {
         let request = pb::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
         let span = transport::span("cri.RunPodSandbox");
         let call = async { self.services.runtime().run_pod_sandbox(transport::traced_request(request)).await };
@@ -210,7 +211,7 @@ impl Cri {
     }
 
     /// Stops a sandbox's containers and releases its network.
-    pub async fn stop_pod_sandbox(&self, id: &str) -> Result<()> {
+    pub(crate) async fn stop_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = pb::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
         let span = transport::span("cri.StopPodSandbox");
         let call = async { self.services.runtime().stop_pod_sandbox(transport::traced_request(request)).await };
@@ -218,7 +219,7 @@ impl Cri {
     }
 
     /// Removes a sandbox and its containers.
-    pub async fn remove_pod_sandbox(&self, id: &str) -> Result<()> {
+    pub(crate) async fn remove_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = pb::RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() };
         let span = transport::span("cri.RemovePodSandbox");
         let call = async { self.services.runtime().remove_pod_sandbox(transport::traced_request(request)).await };
@@ -226,7 +227,7 @@ impl Cri {
     }
 
     /// Lists the sandboxes of one Pod, or of all Pods.
-    pub async fn list_pod_sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<pb::PodSandbox>> {
+    pub(crate) async fn list_pod_sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<pb::PodSandbox>> {
         let filter = pod_uid
             .map(|uid| pb::PodSandboxFilter { label_selector: names::pod_selector(uid), ..Default::default() })
             .unwrap_or_default();
@@ -236,7 +237,7 @@ impl Cri {
     }
 
     /// One sandbox, with its addresses.
-    pub async fn pod_sandbox_status(&self, id: &str) -> Result<Option<pb::PodSandboxStatus>> {
+    pub(crate) async fn pod_sandbox_status(&self, id: &str) -> Result<Option<pb::PodSandboxStatus>> {
         let request = pb::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().pod_sandbox_status(request).await };
         match self.call("PodSandboxStatus", CALL_TIMEOUT, call).await {
@@ -247,7 +248,7 @@ impl Cri {
     }
 
     /// Lists the containers of one Pod, or of all Pods.
-    pub async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<pb::Container>> {
+    pub(crate) async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<pb::Container>> {
         let filter = pod_uid
             .map(|uid| pb::ContainerFilter { label_selector: names::pod_selector(uid), ..Default::default() })
             .unwrap_or_default();
@@ -257,7 +258,7 @@ impl Cri {
     }
 
     /// The full status of a container; `None` if it no longer exists.
-    pub async fn container_status(&self, id: &str) -> Result<Option<pb::ContainerStatus>> {
+    pub(crate) async fn container_status(&self, id: &str) -> Result<Option<pb::ContainerStatus>> {
         let request = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().container_status(request).await };
         match self.call("ContainerStatus", CALL_TIMEOUT, call).await {
@@ -281,7 +282,7 @@ impl Cri {
     }
 
     /// Creates a container in a sandbox and returns its ID.
-    pub async fn create_container(
+    pub(crate) async fn create_container(
         &self,
         sandbox: &str,
         config: pb::ContainerConfig,
@@ -300,7 +301,7 @@ impl Cri {
     }
 
     /// Starts a created container.
-    pub async fn start_container(&self, id: &str) -> Result<()> {
+    pub(crate) async fn start_container(&self, id: &str) -> Result<()> {
         let request = pb::StartContainerRequest { container_id: id.to_owned() };
         let span = transport::span("cri.StartContainer");
         let call = async { self.services.runtime().start_container(transport::traced_request(request)).await };
@@ -308,7 +309,7 @@ impl Cri {
     }
 
     /// Sends the stop signal, and SIGKILL after the grace period.
-    pub async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<()> {
+    pub(crate) async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<()> {
         let request = pb::StopContainerRequest { container_id: id.to_owned(), timeout: grace_seconds };
         let span = transport::span("cri.StopContainer");
         let timeout = CALL_TIMEOUT + Duration::from_secs(grace_seconds.max(0).unsigned_abs());
@@ -317,7 +318,11 @@ impl Cri {
     }
 
     /// Changes the resources of a running container.
-    pub async fn update_container_resources(&self, id: &str, resources: pb::LinuxContainerResources) -> Result<()> {
+    pub(crate) async fn update_container_resources(
+        &self,
+        id: &str,
+        resources: pb::LinuxContainerResources,
+    ) -> Result<()> {
         let request = pb::UpdateContainerResourcesRequest {
             container_id: id.to_owned(),
             linux: Some(resources),
@@ -330,21 +335,21 @@ impl Cri {
     }
 
     /// Removes a stopped container.
-    pub async fn remove_container(&self, id: &str) -> Result<()> {
+    pub(crate) async fn remove_container(&self, id: &str) -> Result<()> {
         let request = pb::RemoveContainerRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().remove_container(request).await };
         self.call("RemoveContainer", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Makes the runtime reopen a container's log file after rotation.
-    pub async fn reopen_container_log(&self, id: &str) -> Result<()> {
+    pub(crate) async fn reopen_container_log(&self, id: &str) -> Result<()> {
         let request = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().reopen_container_log(request).await };
         self.call("ReopenContainerLog", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Runs a command to completion and returns its output. A timeout of zero means none.
-    pub async fn exec_sync(&self, id: &str, cmd: &[String], timeout: Duration) -> Result<pb::ExecSyncResponse> {
+    pub(crate) async fn exec_sync(&self, id: &str, cmd: &[String], timeout: Duration) -> Result<pb::ExecSyncResponse> {
         let request = pb::ExecSyncRequest {
             container_id: id.to_owned(),
             cmd: cmd.to_vec(),
@@ -357,39 +362,39 @@ impl Cri {
     }
 
     /// The streaming URL for a command.
-    pub async fn exec(&self, request: pb::ExecRequest) -> Result<String> {
+    pub(crate) async fn exec(&self, request: pb::ExecRequest) -> Result<String> {
         let call = async { self.services.runtime().exec(request).await };
         Ok(self.call("Exec", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for a running container.
-    pub async fn attach(&self, request: pb::AttachRequest) -> Result<String> {
+    pub(crate) async fn attach(&self, request: pb::AttachRequest) -> Result<String> {
         let call = async { self.services.runtime().attach(request).await };
         Ok(self.call("Attach", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for connections into a sandbox.
-    pub async fn port_forward(&self, request: pb::PortForwardRequest) -> Result<String> {
+    pub(crate) async fn port_forward(&self, request: pb::PortForwardRequest) -> Result<String> {
         let call = async { self.services.runtime().port_forward(request).await };
         Ok(self.call("PortForward", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The resource usage of all containers.
-    pub async fn list_container_stats(&self) -> Result<Vec<pb::ContainerStats>> {
+    pub(crate) async fn list_container_stats(&self) -> Result<Vec<pb::ContainerStats>> {
         let request = pb::ListContainerStatsRequest { filter: None };
         let call = async { self.services.runtime().list_container_stats(request).await };
         Ok(self.call("ListContainerStats", CALL_TIMEOUT, call).await?.stats)
     }
 
     /// The stream of container events, where the runtime has one.
-    pub async fn container_events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>> {
+    pub(crate) async fn container_events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>> {
         let call = async { self.services.runtime().get_container_events(pb::GetEventsRequest {}).await };
         // containerd sends nothing, not even the response headers, before the first event.
         self.call("GetContainerEvents", Duration::MAX, call).await
     }
 
     /// The status of an image; `None` if the runtime does not have it.
-    pub async fn image_status(&self, image: &str) -> Result<Option<pb::Image>> {
+    pub(crate) async fn image_status(&self, image: &str) -> Result<Option<pb::Image>> {
         let spec = pb::ImageSpec { image: image.to_owned(), ..Default::default() };
         let request = pb::ImageStatusRequest { image: Some(spec), verbose: false };
         let call = async { self.services.images().image_status(request).await };
@@ -397,13 +402,13 @@ impl Cri {
     }
 
     /// All images.
-    pub async fn list_images(&self) -> Result<Vec<pb::Image>> {
+    pub(crate) async fn list_images(&self) -> Result<Vec<pb::Image>> {
         let call = async { self.services.images().list_images(pb::ListImagesRequest { filter: None }).await };
         Ok(self.call("ListImages", CALL_TIMEOUT, call).await?.images)
     }
 
     /// Pulls an image and returns its reference.
-    pub async fn pull_image(
+    pub(crate) async fn pull_image(
         &self,
         image: &str,
         auth: Option<pb::AuthConfig>,
@@ -433,7 +438,7 @@ impl Cri {
     }
 
     /// The file systems that hold images.
-    pub async fn image_fs_info(&self) -> Result<pb::ImageFsInfoResponse> {
+    pub(crate) async fn image_fs_info(&self) -> Result<pb::ImageFsInfoResponse> {
         let call = async { self.services.images().image_fs_info(pb::ImageFsInfoRequest {}).await };
         self.call("ImageFsInfo", CALL_TIMEOUT, call).await
     }

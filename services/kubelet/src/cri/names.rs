@@ -5,16 +5,14 @@ use k8s_openapi::api::core::v1::{Container, ContainerPort, LifecycleHandler, Pod
 use std::collections::HashMap;
 use trireme_machinery::infallible;
 
-pub use crate::compat::cri_names::*;
-
 /// Label: the Pod's name.
-pub const POD_NAME: &str = "io.kubernetes.pod.name";
+pub(crate) const POD_NAME: &str = "io.kubernetes.pod.name";
 /// Label: the Pod's namespace.
-pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
+pub(crate) const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 /// Label: the Pod's uid.
-pub const POD_UID: &str = "io.kubernetes.pod.uid";
+pub(crate) const POD_UID: &str = "io.kubernetes.pod.uid";
 /// Label: the container's name within the Pod.
-pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
+pub(crate) const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 
 /// The image as the Pod names it, for `trireme image`. containerd 1.6 does not report that.
 const IMAGE: &str = "trireme.dev/image";
@@ -28,7 +26,7 @@ const DELETION_GRACE: &str = "io.kubernetes.pod.deletionGracePeriod";
 const TERMINATION_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
 
 /// The label selector for a Pod's sandboxes and containers.
-pub fn pod_selector(uid: &str) -> HashMap<String, String> {
+pub(crate) fn pod_selector(uid: &str) -> HashMap<String, String> {
     HashMap::from([(POD_UID.to_owned(), uid.to_owned())])
 }
 
@@ -42,26 +40,26 @@ fn identity_labels(pod: &Pod) -> [(String, String); 3] {
 }
 
 /// Labels of a sandbox: the Pod's own and its identity.
-pub fn sandbox_labels(pod: &Pod) -> HashMap<String, String> {
+pub(crate) fn sandbox_labels(pod: &Pod) -> HashMap<String, String> {
     let mut labels: HashMap<String, String> = pod.metadata.labels.clone().unwrap_or_default().into_iter().collect();
     labels.extend(identity_labels(pod));
     labels
 }
 
 /// Annotations of a sandbox: the Pod's own.
-pub fn sandbox_annotations(pod: &Pod) -> HashMap<String, String> {
+pub(crate) fn sandbox_annotations(pod: &Pod) -> HashMap<String, String> {
     pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect()
 }
 
 /// Labels of a container.
-pub fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, String> {
+pub(crate) fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, String> {
     let mut labels = HashMap::from(identity_labels(pod));
     labels.insert(CONTAINER_NAME.to_owned(), container.name.clone());
     labels
 }
 
 /// Annotations of a container, which suffice to stop it when its Pod is no longer known.
-pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
+pub(crate) fn container_annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
     let mut annotations = HashMap::from([
         (HASH.to_owned(), format!("{:x}", container_hash(container))),
         (IMAGE.to_owned(), container.image.clone().unwrap_or_default()),
@@ -86,28 +84,28 @@ pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u3
 
 /// The values that are read back from a container's annotations.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ContainerAnnotations {
+pub(crate) struct ContainerAnnotations {
     /// The hash of the spec that the container was created from.
-    pub hash: Option<u64>,
+    pub(crate) hash: Option<u64>,
     /// The restart count of this run.
-    pub restart_count: u32,
+    pub(crate) restart_count: u32,
     /// The path of the termination message in the container.
-    pub termination_message_path: String,
+    pub(crate) termination_message_path: String,
     /// `File` or `FallbackToLogsOnError`.
-    pub termination_message_policy: String,
+    pub(crate) termination_message_policy: String,
     /// The Pod's grace period.
-    pub termination_grace_seconds: Option<i64>,
+    pub(crate) termination_grace_seconds: Option<i64>,
     /// The grace period requested when the Pod was deleted.
-    pub deletion_grace_seconds: Option<i64>,
+    pub(crate) deletion_grace_seconds: Option<i64>,
     /// The preStop hook.
-    pub pre_stop: Option<LifecycleHandler>,
+    pub(crate) pre_stop: Option<LifecycleHandler>,
     /// The container's ports, to resolve a named port in the hook.
-    pub ports: Vec<ContainerPort>,
+    pub(crate) ports: Vec<ContainerPort>,
 }
 
 impl ContainerAnnotations {
     /// Parses the output of [`container_annotations`]. Missing or invalid values get their defaults.
-    pub fn parsed(annotations: &HashMap<String, String>) -> Self {
+    pub(crate) fn parsed(annotations: &HashMap<String, String>) -> Self {
         let get = |key: &str| annotations.get(key).map(String::as_str);
         Self {
             hash: get(HASH).and_then(|hex| u64::from_str_radix(hex, 16).ok()),
@@ -123,7 +121,7 @@ impl ContainerAnnotations {
 }
 
 /// A container is recreated when this hash changes. Only its image can change in a running Pod.
-pub fn container_hash(container: &Container) -> u64 {
+pub(crate) fn container_hash(container: &Container) -> u64 {
     let mut hash = 0x811c_9dc5_u32;
     for byte in container.name.bytes().chain([0]).chain(container.image.as_deref().unwrap_or_default().bytes()) {
         hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);

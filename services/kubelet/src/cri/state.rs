@@ -10,7 +10,7 @@ use trireme_proto::runtime::v1 as pb;
 
 /// The state of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Created but not started.
     Created,
     /// Its process runs.
@@ -35,54 +35,54 @@ impl From<pb::ContainerState> for Stage {
 
 /// One container of the Pod, alive or dead.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ContainerState {
+pub(crate) struct ContainerState {
     /// The runtime's id, without its scheme.
-    pub id: String,
+    pub(crate) id: String,
     /// Name within the Pod.
-    pub name: String,
+    pub(crate) name: String,
     /// Its sandbox, or an empty string if the runtime does not report it.
-    pub sandbox_id: String,
+    pub(crate) sandbox_id: String,
     /// See [`Stage`].
-    pub stage: Stage,
+    pub(crate) stage: Stage,
     /// When it was created. Like the next two fields, in nanoseconds since the Unix epoch, or zero if unset.
-    pub created_at: i64,
+    pub(crate) created_at: i64,
     /// When its process started.
-    pub started_at: i64,
+    pub(crate) started_at: i64,
     /// When its process exited.
-    pub finished_at: i64,
+    pub(crate) finished_at: i64,
     /// The exit code, once it has exited.
-    pub exit_code: i32,
+    pub(crate) exit_code: i32,
     /// `Completed`, `Error`, `OOMKilled`, …
-    pub reason: String,
+    pub(crate) reason: String,
     /// The runtime's message, and the container's termination message.
-    pub message: String,
+    pub(crate) message: String,
     /// The image as the runtime names it.
-    pub image: String,
+    pub(crate) image: String,
     /// The image's digest form: the API's `imageID`.
-    pub image_ref: String,
+    pub(crate) image_ref: String,
     /// The path of its log file.
-    pub log_path: String,
+    pub(crate) log_path: String,
     /// The annotations that the kubelet set when creating it.
-    pub annotated: ContainerAnnotations,
+    pub(crate) annotated: ContainerAnnotations,
     /// Its mounts: (path in the container, path on the host).
-    pub mounts: Vec<(String, String)>,
+    pub(crate) mounts: Vec<(String, String)>,
     /// Its current resources. containerd reports them since 1.6.9.
-    pub resources: Option<CgroupResources>,
+    pub(crate) resources: Option<CgroupResources>,
     /// The paths in the container that are mounted recursively read-only.
-    pub recursive_read_only_mounts: Vec<String>,
+    pub(crate) recursive_read_only_mounts: Vec<String>,
     /// The user and groups of its first process. containerd reports them since 2.0.
-    pub user: Option<ContainerUser>,
+    pub(crate) user: Option<ContainerUser>,
 }
 
 /// The settings of a container's cgroup that a resize changes. A limit of 0 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CgroupResources {
+pub(crate) struct CgroupResources {
     /// From the CPU request.
-    pub cpu_shares: i64,
+    pub(crate) cpu_shares: i64,
     /// From the CPU limit.
-    pub cpu_quota: i64,
+    pub(crate) cpu_quota: i64,
     /// In bytes.
-    pub memory_limit: i64,
+    pub(crate) memory_limit: i64,
 }
 
 impl From<&pb::LinuxContainerResources> for CgroupResources {
@@ -97,61 +97,61 @@ impl From<&pb::LinuxContainerResources> for CgroupResources {
 
 /// One sandbox of the Pod.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SandboxState {
+pub(crate) struct SandboxState {
     /// The runtime's id.
-    pub id: String,
+    pub(crate) id: String,
     /// The attempt number of this sandbox within its Pod.
-    pub attempt: u32,
+    pub(crate) attempt: u32,
     /// Its namespaces and network are set up.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// When it was created, in nanoseconds since the Unix epoch.
-    pub created_at: i64,
+    pub(crate) created_at: i64,
     /// Addresses of the Pod; empty on the host's network.
-    pub ips: Vec<String>,
+    pub(crate) ips: Vec<String>,
     /// It uses the host's network.
-    pub host_network: bool,
+    pub(crate) host_network: bool,
 }
 
 /// The sandboxes and containers of a Pod, newest first.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct PodState {
+pub(crate) struct PodState {
     /// Newest first.
-    pub sandboxes: Vec<SandboxState>,
+    pub(crate) sandboxes: Vec<SandboxState>,
     /// Newest first, all attempts.
-    pub containers: Vec<ContainerState>,
+    pub(crate) containers: Vec<ContainerState>,
 }
 
 impl PodState {
     /// The newest container of that name.
-    pub fn latest(&self, name: &str) -> Option<&ContainerState> {
+    pub(crate) fn latest(&self, name: &str) -> Option<&ContainerState> {
         self.containers.iter().find(|container| container.name == name)
     }
 
     /// The newest container of that name in the newest sandbox.
-    pub fn active(&self, name: &str) -> Option<&ContainerState> {
+    pub(crate) fn active(&self, name: &str) -> Option<&ContainerState> {
         let sandbox = self.sandboxes.first()?;
         self.latest(name).filter(|container| container.sandbox_id.is_empty() || container.sandbox_id == sandbox.id)
     }
 
     /// Containers whose process may be alive.
-    pub fn alive(&self) -> impl Iterator<Item = &ContainerState> {
+    pub(crate) fn alive(&self) -> impl Iterator<Item = &ContainerState> {
         self.containers.iter().filter(|container| matches!(container.stage, Stage::Running | Stage::Unknown))
     }
 
     /// The Pod's addresses, once its sandbox is ready.
-    pub fn ips(&self) -> &[String] {
+    pub(crate) fn ips(&self) -> &[String] {
         self.sandboxes.first().filter(|sandbox| sandbox.ready).map(|sandbox| sandbox.ips.as_slice()).unwrap_or_default()
     }
 
     /// Whether the runtime has no sandboxes or containers for the Pod.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sandboxes.is_empty() && self.containers.is_empty()
     }
 }
 
 impl Cri {
     /// Reads the sandboxes and containers of a Pod.
-    pub async fn pod_state(&self, uid: &str) -> Result<PodState> {
+    pub(crate) async fn pod_state(&self, uid: &str) -> Result<PodState> {
         let (sandboxes, containers) =
             tokio::try_join!(self.list_pod_sandboxes(Some(uid)), self.list_containers(Some(uid)))?;
         let sandbox_ids: HashMap<&str, &str> =

@@ -44,7 +44,7 @@ fn socket_path(endpoint: &str) -> Result<PathBuf> {
         return Ok(PathBuf::from(path));
     }
     let reason = "the endpoint must be unix:// followed by an absolute socket path".to_owned();
-    Err(Error::Runtime { endpoint: endpoint.to_owned(), reason, answers: true })
+    Err(Error::Runtime { endpoint: endpoint.to_owned(), reason, is_permanent: true })
 }
 
 /// The innermost error, which tonic wraps several times.

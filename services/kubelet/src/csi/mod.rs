@@ -15,7 +15,6 @@ pub(crate) use staging::{StagedVolume, Staging, VolumeId, device_publish_dir};
 
 use crate::api::Events;
 use crate::error::{Error, Result};
-use crate::host_paths::HostPaths;
 use crate::plugins::Registry;
 use k8s_openapi::api::core::v1::Node;
 use reporter::{ReportVolumes, Reporter};
@@ -26,13 +25,9 @@ use trireme_client::Client;
 use trireme_service::actor::Address;
 use unstaging::Unstager;
 
-/// The end of the error of a volume that the node has no room to attach. Its Pod is rejected, so that a controller
-/// replaces it elsewhere.
-pub(crate) const ATTACH_LIMIT: &str = "Node has reached its volume attachment limit, rejecting pod";
-
 /// A handle to the node's CSI drivers.
 #[derive(Clone)]
-pub struct Csi {
+pub(crate) struct Csi {
     pub(crate) client: Client,
     pub(crate) node_name: String,
     pub(crate) events: Arc<dyn Events>,
@@ -46,17 +41,7 @@ pub struct Csi {
 
 impl Csi {
     /// Creates the plugin directories below `root_dir` and starts the actors.
-    pub fn start(root_dir: &Path, node_name: &str, client: &Client, events: &Arc<dyn Events>) -> Result<Self> {
-        Self::start_in(
-            root_dir,
-            Registry::start(root_dir, HostPaths::default(), &[HANDLER])?,
-            node_name,
-            client,
-            events,
-        )
-    }
-
-    pub(crate) fn start_in(
+    pub(crate) fn start(
         root_dir: &Path,
         registry: Registry,
         node_name: &str,

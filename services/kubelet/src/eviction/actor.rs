@@ -4,7 +4,7 @@ use super::monitor::{Monitor, Shortage};
 use super::observe::observe;
 use super::{storage_limits, victim};
 use crate::config::Config;
-use crate::desired::{Desired, Eviction};
+use crate::desired::{Desired, Eviction, EvictionReason};
 use crate::error::{Error, Result};
 use crate::gc::GarbageCollector;
 use crate::host::Host;
@@ -118,7 +118,11 @@ impl Evictor {
         let snapshot = self.host.stats.snapshot(Detail::Everything).await?;
         let violations = pods.iter().filter_map(|pod| {
             let (signal, message) = storage_limits::violation(pod, snapshot.pod(view::uid(pod))?)?;
-            let eviction = Eviction { message, grace_seconds: Eviction::IMMEDIATE_GRACE_SECONDS, is_disruption: false };
+            let eviction = Eviction {
+                reason: EvictionReason::StorageLimit,
+                message,
+                grace_seconds: Eviction::IMMEDIATE_GRACE_SECONDS,
+            };
             Some(self.evict(pod, signal, eviction))
         });
         Ok(!futures::future::try_join_all(violations).await?.is_empty())

@@ -2,7 +2,7 @@
 
 use super::monitor::Shortage;
 use crate::cgroup::Usage;
-use crate::desired::Eviction;
+use crate::desired::{Eviction, EvictionReason};
 use crate::model::view::{self, spec};
 use crate::model::{qos, resources};
 use crate::stats::model::{ContainerStats, Filesystem, PodStats, Snapshot};
@@ -78,7 +78,7 @@ pub(super) fn eviction(pod: &Pod, shortage: &Shortage, stats: Option<&PodStats>,
         ..0 => view::grace_seconds(pod),
         limit => view::grace_seconds(pod).min(limit),
     };
-    Eviction { message, grace_seconds, is_disruption: true }
+    Eviction { reason: EvictionReason::NodePressure, message, grace_seconds }
 }
 
 /// The Pod's part of the eviction message, if it has a Pod-level memory request.

@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncSeekExt as _, BufReader};
 use trireme_service::tasks;
 
-pub use crate::compat::server_logs::*;
-
 const BLOCK_SIZE: u64 = 64 << 10;
 /// Lines are collected up to this size before they are sent.
 const CHUNK_SIZE: usize = 32 << 10;
@@ -25,7 +23,7 @@ const CHUNK_SIZE: usize = 32 << 10;
 /// Query parameters, as the API server passes them on.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Parameters {
+pub(crate) struct Parameters {
     follow: Option<String>,
     tail_lines: Option<String>,
     since_seconds: Option<String>,
@@ -42,14 +40,14 @@ fn is_true(text: Option<&String>) -> bool {
 
 impl Parameters {
     /// Whether the log of the previous run is requested.
-    pub fn previous(&self) -> bool {
+    pub(crate) fn previous(&self) -> bool {
         is_true(self.previous.as_ref())
     }
 }
 
 /// The requested part of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Options {
+pub(crate) struct Options {
     follow: bool,
     tail: Option<u64>,
     since: Option<Timestamp>,
@@ -60,7 +58,7 @@ pub struct Options {
 
 impl Options {
     /// Reads the parameters.
-    pub fn from_parameters(parameters: &Parameters) -> Result<Self, String> {
+    pub(crate) fn from_parameters(parameters: &Parameters) -> Result<Self, String> {
         let number = |name: &str, text: &Option<String>| match text.as_deref() {
             None => Ok(None),
             Some(text) => text.parse::<u64>().map(Some).map_err(|_| format!("{name}: Invalid value: \"{text}\"")),
@@ -92,14 +90,14 @@ impl Options {
 
 /// The file of one run of a container.
 #[derive(Debug, Clone)]
-pub struct LogFile {
+pub(crate) struct LogFile {
     path: PathBuf,
     container_id: String,
 }
 
 impl LogFile {
     /// Finds the file. Errors have upstream's messages.
-    pub async fn find(cri: &Cri, pod: &Pod, container: &str, previous: bool) -> Result<Self, String> {
+    pub(crate) async fn find(cri: &Cri, pod: &Pod, container: &str, previous: bool) -> Result<Self, String> {
         let name = view::name(pod);
         let state = cri.pod_state(view::uid(pod)).await.map_err(|error| error.to_string())?;
         let mut runs = state.containers.iter().filter(|run| run.name == container);
@@ -228,7 +226,11 @@ impl Writer {
 }
 
 /// The log as a stream of chunks. With `follow`, it ends when the container exits.
-pub fn stream(cri: Cri, log_file: LogFile, options: Options) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
+pub(crate) fn stream(
+    cri: Cri,
+    log_file: LogFile,
+    options: Options,
+) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
     async_stream::try_stream! {
         let mut writer = Writer::new(options.clone());
         let mut watch = options.follow.then(|| Watch::new(&log_file.path));
@@ -339,7 +341,7 @@ fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
 }
 
 /// The end of a log as text, for `FallbackToLogsOnError`.
-pub fn last_lines(path: &Path, lines: usize, bytes: usize) -> String {
+pub(crate) fn last_lines(path: &Path, lines: usize, bytes: usize) -> String {
     let read = || -> std::io::Result<String> {
         let mut file = std::fs::File::open(path)?;
         let offset = tail_offset(&mut file, lines as u64)?;

@@ -1,9 +1,10 @@
 //! Admits new Pods to the node, and preempts others to make room for a critical one.
 
 use super::Manager;
-use crate::admission::{self, Rejection, preemption, resize};
-use crate::desired::{Desired, Eviction};
+use crate::admission::{self, preemption, resize};
+use crate::desired::{Desired, Eviction, EvictionReason};
 use crate::mirror::key;
+use crate::model::rejection::{Reason, Rejection};
 use crate::model::view;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ impl Manager {
         let pressure = *self.host.pressure.borrow();
         let mut rejected = pressure.rejection(&pod).or_else(|| self.check(&pod, &others));
 
-        // A critical Pod that lacks only resources, as the reasons `OutOfcpu` and so on say, can take them from others.
-        let lacks_resources = rejected.as_ref().is_some_and(|(reason, _)| reason.starts_with("OutOf"));
+        // A critical Pod that lacks only resources can take them from others.
+        let lacks_resources = matches!(rejected, Some(Rejection { reason: Reason::OutOf(_), .. }));
         if lacks_resources && self.preempt_for(&pod) {
             rejected = None;
         }
@@ -52,7 +53,11 @@ impl Manager {
             return false;
         };
 
-        let eviction = Eviction { message: preemption::MESSAGE.into(), grace_seconds: i64::MAX, is_disruption: true };
+        let eviction = Eviction {
+            reason: EvictionReason::Preemption,
+            message: preemption::MESSAGE.into(),
+            grace_seconds: i64::MAX,
+        };
         for victim in &victims {
             self.evict(view::uid(victim), eviction.clone());
         }

@@ -35,8 +35,6 @@ use trireme_service::actor::{self, Address, Limits};
 use trireme_service::tasks;
 use trireme_telemetry::Cause;
 
-pub use crate::compat::manager::*;
-
 /// How often the manager retries resizes, and looks for orphans if containers changed or a Pod was removed.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// If a terminated Pod is still in the API after this time, its deletion is retried.
@@ -44,7 +42,7 @@ const DELETE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A Pod event from the API server.
 #[derive(Debug)]
-pub enum FromApi {
+pub(crate) enum FromApi {
     /// A Pod is new or changed.
     Pod {
         /// Its current state.
@@ -65,15 +63,15 @@ pub enum FromApi {
 
 /// The complete set of static Pods, read from the manifest directory.
 #[derive(Debug)]
-pub struct FromFiles(pub Vec<Arc<Pod>>);
+pub(crate) struct FromFiles(pub(crate) Vec<Arc<Pod>>);
 
 /// The Pods whose sandboxes or containers changed in the runtime.
 #[derive(Debug)]
-pub struct FromRuntime(pub crate::pleg::ChangedPods);
+pub(crate) struct FromRuntime(pub(crate) crate::pleg::ChangedPods);
 
 /// A lookup by the kubelet's server.
 #[derive(Debug, Clone)]
-pub enum Query {
+pub(crate) enum Query {
     /// Finds a Pod by name, and also by UID if one is specified. Deleted Pods come last.
     Find {
         /// Its namespace.
@@ -120,7 +118,7 @@ struct Entry {
 }
 
 /// The Pod manager actor.
-pub struct Manager {
+pub(crate) struct Manager {
     host: Arc<Host>,
     self_address: watch::Receiver<Option<Address<Manager>>>,
     starts: watch::Sender<u64>,
@@ -145,10 +143,10 @@ pub struct Manager {
 }
 
 /// Counts the manager's starts. A restarted manager knows no Pods, so its sources send all of them again.
-pub type StartCount = watch::Receiver<u64>;
+pub(crate) type StartCount = watch::Receiver<u64>;
 
 /// Starts the manager. `sources` specifies which sources exist: (the API server, manifests).
-pub fn start(host: Arc<Host>, sources: (bool, bool)) -> (Address<Manager>, StartCount) {
+pub(crate) fn start(host: Arc<Host>, sources: (bool, bool)) -> (Address<Manager>, StartCount) {
     let (address_tx, self_address) = watch::channel(None);
     let (starts, starts_rx) = watch::channel(0);
     let create = move || Manager {
@@ -209,8 +207,8 @@ impl Handler<NodeChanged> for Manager {
     type Result = ();
 
     fn handle(&mut self, NodeChanged(node): NodeChanged, _: &mut Self::Context) {
-        if let (Some(devices), Some(node)) = (&self.host.config.devices, &node) {
-            devices.recall(node);
+        if let Some(node) = &node {
+            self.host.devices.recall(node);
         }
         self.node = node;
     }

@@ -31,7 +31,7 @@ impl Handler<Orphans> for Manager {
         self.listing_orphans = false;
 
         // A Pod's claims are prepared before the runtime knows it.
-        for (uid, namespace, name) in self.host.config.claims.iter().flat_map(|claims| claims.users()) {
+        for (uid, namespace, name) in self.host.claims.iter().flat_map(|claims| claims.users()) {
             pods.entry(uid.clone()).or_insert_with(|| orphan(uid, Some(namespace), Some(name)));
         }
 

@@ -5,11 +5,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 use trireme_service::backoff::exponential;
 
-pub use crate::compat::pod_backoff::*;
-
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
 /// The maximum delay (upstream's `maxContainerBackOff`).
-pub const MAX_DELAY: Duration = Duration::from_secs(300);
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
@@ -21,7 +19,7 @@ struct Entry {
 
 /// Backoffs by key.
 #[derive(Debug, Clone, Default)]
-pub struct Backoffs {
+pub(crate) struct Backoffs {
     entries: HashMap<String, Entry>,
     /// A lower cap than [`MAX_DELAY`].
     cap: Option<Duration>,
@@ -29,11 +27,11 @@ pub struct Backoffs {
 
 /// A backoff that has not expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ActiveBackoff {
+pub(crate) struct ActiveBackoff {
     /// The total backoff delay.
-    pub pause: Duration,
+    pub(crate) pause: Duration,
     /// The remaining time.
-    pub left: Duration,
+    pub(crate) left: Duration,
 }
 
 impl Backoffs {
@@ -43,7 +41,7 @@ impl Backoffs {
     }
 
     /// Returns an error if the backoff that began at `from` has not expired.
-    pub fn check(&self, key: &str, from: Timestamp, now: Timestamp) -> Result<(), ActiveBackoff> {
+    pub(crate) fn check(&self, key: &str, from: Timestamp, now: Timestamp) -> Result<(), ActiveBackoff> {
         let Some(entry) = self.entries.get(key).filter(|entry| !entry.is_stale(from)) else { return Ok(()) };
         let elapsed = Duration::try_from(now.duration_since(from)).unwrap_or_default();
         match entry.delay.checked_sub(elapsed).filter(|remaining| !remaining.is_zero()) {
@@ -53,7 +51,7 @@ impl Backoffs {
     }
 
     /// Like [`Backoffs::check`], counting from the last failure.
-    pub fn check_since_failure(&self, key: &str, now: Timestamp) -> Result<(), ActiveBackoff> {
+    pub(crate) fn check_since_failure(&self, key: &str, now: Timestamp) -> Result<(), ActiveBackoff> {
         match self.entries.get(key) {
             Some(entry) => self.check(key, entry.since, now),
             None => Ok(()),
@@ -61,7 +59,7 @@ impl Backoffs {
     }
 
     /// Records a failure, which doubles the delay.
-    pub fn next(&mut self, key: &str, now: Timestamp) {
+    pub(crate) fn next(&mut self, key: &str, now: Timestamp) {
         let entry = self.entries.get(key).filter(|entry| !entry.is_stale(now));
         let earlier_failures = entry.map_or(0, |entry| entry.earlier_failures.saturating_add(1));
         let delay = exponential(INITIAL_DELAY, self.cap.unwrap_or(MAX_DELAY), earlier_failures);
@@ -69,7 +67,7 @@ impl Backoffs {
     }
 
     /// Forgets the failures of a key.
-    pub fn reset(&mut self, key: &str) {
+    pub(crate) fn reset(&mut self, key: &str) {
         self.entries.remove(key);
     }
 }
@@ -82,7 +80,7 @@ impl Entry {
 }
 
 /// Formats a duration like Go: `10s`, `1m20s`, `5m0s`, `120ms`, `1.5s`.
-pub fn go_duration(duration: Duration) -> String {
+pub(crate) fn go_duration(duration: Duration) -> String {
     let trim = |number: f64| {
         let text = format!("{number:.9}");
         text.trim_end_matches('0').trim_end_matches('.').to_owned()

@@ -8,21 +8,19 @@ use std::collections::BTreeMap;
 use trireme_machinery::go::quote;
 use trireme_machinery::quantity::Quantity;
 
-pub use crate::compat::pod_spec_downward::*;
-
 /// The values of the downward API that are not in the Pod's spec.
 #[derive(Debug, Clone, Default)]
-pub struct DownwardValues {
+pub(crate) struct DownwardValues {
     /// Addresses of the node.
-    pub node_ips: Vec<String>,
+    pub(crate) node_ips: Vec<String>,
     /// Addresses of the Pod, once it has any.
-    pub pod_ips: Vec<String>,
+    pub(crate) pod_ips: Vec<String>,
     /// Allocatable CPU in millicores: the default of a CPU limit.
-    pub node_milli_cpu: i64,
+    pub(crate) node_milli_cpu: i64,
     /// Allocatable memory in bytes: the default of a memory limit.
-    pub node_memory: i64,
+    pub(crate) node_memory: i64,
     /// Allocatable ephemeral storage in bytes.
-    pub node_storage: i64,
+    pub(crate) node_storage: i64,
 }
 
 /// A Pod's addresses, with that of the node's primary family first. The runtime may list them in another order.
@@ -34,7 +32,7 @@ pub(crate) fn primary_first(pod_ips: &[String], node_ips: &[String]) -> Vec<Stri
 }
 
 /// Resolves a `fieldRef`.
-pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &DownwardValues) -> Result<String> {
+pub(crate) fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &DownwardValues) -> Result<String> {
     let meta = &pod.metadata;
     let path = selector.field_path.as_str();
     let lookup = |map: Option<&BTreeMap<String, String>>, key: &str| {
@@ -75,7 +73,7 @@ fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
 }
 
 /// Resolves a `resourceFieldRef`: a container's request or limit, divided by the divisor and rounded up.
-pub fn resource(
+pub(crate) fn resource(
     pod: &Pod,
     container: &Container,
     selector: &ResourceFieldSelector,

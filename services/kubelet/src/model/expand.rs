@@ -1,7 +1,7 @@
 //! Expands `$(NAME)` references in commands, arguments and environment variable values.
 
 /// Expands the names that `lookup` resolves and leaves the others. `$$(NAME)` is a literal `$(NAME)`.
-pub fn expand(input: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
+pub(crate) fn expand(input: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
     let mut output = String::with_capacity(input.len());
     let mut rest = input;
     while let Some(at) = rest.find('$') {

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 /// The reason and message of a container's waiting state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StartFailure {
+pub(crate) struct StartFailure {
     /// `ImagePullBackOff`, `CreateContainerConfigError`, `CrashLoopBackOff`, …
-    pub reason: String,
+    pub(crate) reason: String,
     /// The human-readable details.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 /// A failed attempt to start a container.
 #[derive(Debug)]
-pub struct StartError {
+pub(crate) struct StartError {
     /// What the container's status reports.
-    pub failure: StartFailure,
+    pub(crate) failure: StartFailure,
     /// How long to wait before the next attempt.
-    pub retry: Duration,
+    pub(crate) retry: Duration,
 }

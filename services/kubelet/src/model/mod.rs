@@ -1,12 +1,13 @@
 //! Accessors, arithmetic and small types of Pods, without I/O.
 
-pub mod backoff;
-pub mod downward;
-pub mod expand;
-pub mod failure;
-pub mod qos;
-pub mod resources;
-pub mod view;
+pub(crate) mod backoff;
+pub(crate) mod downward;
+pub(crate) mod expand;
+pub(crate) mod failure;
+pub(crate) mod qos;
+pub(crate) mod rejection;
+pub(crate) mod resources;
+pub(crate) mod view;
 
 /// The shortest time between SIGTERM and SIGKILL.
-pub const MINIMUM_GRACE_SECONDS: i64 = 2;
+pub(crate) const MINIMUM_GRACE_SECONDS: i64 = 2;

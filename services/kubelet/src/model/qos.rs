@@ -7,7 +7,7 @@ use std::fmt;
 
 /// A quality of service class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
+pub(crate) enum Class {
     /// Every container has limits of CPU and memory, equal to its requests.
     Guaranteed,
     /// Some container has a CPU or memory request or limit.
@@ -27,7 +27,7 @@ impl fmt::Display for Class {
 }
 
 /// The class in the Pod's status. A static Pod has none, so its class is computed.
-pub fn class(pod: &Pod) -> Class {
+pub(crate) fn class(pod: &Pod) -> Class {
     match pod.status.as_ref().and_then(|status| status.qos_class.as_deref()) {
         Some("Guaranteed") => Class::Guaranteed,
         Some("Burstable") => Class::Burstable,

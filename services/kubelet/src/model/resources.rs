@@ -8,10 +8,8 @@ use std::collections::BTreeMap;
 use trireme_machinery::quantity::Quantity;
 use trireme_proto::runtime::v1 as pb;
 
-pub use crate::compat::pod_resources::*;
-
 /// A cgroup's CPU period, in microseconds.
-pub const CPU_PERIOD: i64 = 100_000;
+pub(crate) const CPU_PERIOD: i64 = 100_000;
 const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
 const MIN_QUOTA: i64 = 1_000;
@@ -23,34 +21,34 @@ fn quantity(map: Option<&Resources>, name: &str) -> Option<Quantity> {
 }
 
 /// A resource's quantity in milli-units, if it is set.
-pub fn milli(map: Option<&Resources>, name: &str) -> Option<i64> {
+pub(crate) fn milli(map: Option<&Resources>, name: &str) -> Option<i64> {
     quantity(map, name).map(|quantity| quantity.milli_value())
 }
 
 /// A resource in whole units, rounded up, if it is set.
-pub fn whole_units(map: Option<&Resources>, name: &str) -> Option<i64> {
+pub(crate) fn whole_units(map: Option<&Resources>, name: &str) -> Option<i64> {
     quantity(map, name).map(|quantity| quantity.value())
 }
 
 /// A container's CPU request, which defaults to its limit.
-pub fn request_milli_cpu(resources: Option<&ResourceRequirements>) -> Option<i64> {
+pub(crate) fn request_milli_cpu(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let resources = resources?;
     milli(resources.requests.as_ref(), "cpu").or_else(|| milli(resources.limits.as_ref(), "cpu"))
 }
 
 /// As [`request_milli_cpu`], for memory in bytes.
-pub fn request_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
+pub(crate) fn request_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let resources = resources?;
     whole_units(resources.requests.as_ref(), "memory").or_else(|| whole_units(resources.limits.as_ref(), "memory"))
 }
 
 /// CPU shares of a request: 1024 per core.
-pub fn shares(milli_cpu: i64) -> i64 {
+pub(crate) fn shares(milli_cpu: i64) -> i64 {
     (milli_cpu * 1024 / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
 
 /// CPU quota of a limit; none for no limit.
-pub fn quota(milli_cpu: i64) -> Option<i64> {
+pub(crate) fn quota(milli_cpu: i64) -> Option<i64> {
     (milli_cpu > 0).then(|| (milli_cpu * CPU_PERIOD / 1000).max(MIN_QUOTA))
 }
 
@@ -66,7 +64,7 @@ pub(crate) fn pod_totals(pod: &Pod) -> ResourceRequirements {
 }
 
 /// The cgroup settings of one container.
-pub fn container_limits(pod: &Pod, container: &Container, node_memory: i64) -> pb::LinuxContainerResources {
+pub(crate) fn container_limits(pod: &Pod, container: &Container, node_memory: i64) -> pb::LinuxContainerResources {
     let resources = container.resources.as_ref();
     let pod_limits = spec(pod).resources.as_ref().and_then(|resources| resources.limits.as_ref());
     let limits = resources.and_then(|resources| resources.limits.as_ref());
@@ -120,13 +118,13 @@ fn pod_level_share(pod: &Pod) -> i64 {
 
 /// The limits of a Pod's own cgroup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PodLimits {
+pub(crate) struct PodLimits {
     /// CPU shares.
-    pub shares: i64,
+    pub(crate) shares: i64,
     /// CPU quota in a period of [`CPU_PERIOD`]; `None` means unlimited.
-    pub quota: Option<i64>,
+    pub(crate) quota: Option<i64>,
     /// The memory limit in bytes; `None` means unlimited.
-    pub memory: Option<i64>,
+    pub(crate) memory: Option<i64>,
 }
 
 /// The sum over containers and sidecars, or the peak during initialization if that is higher. Also returns whether
@@ -155,7 +153,7 @@ fn effective_total(pod: &Pod, amount_of: impl Fn(&Container) -> Option<i64>) -> 
 }
 
 /// A Pod's effective request, as the scheduler computes it: millicores if `cpu` is true, otherwise memory in bytes.
-pub fn pod_request(pod: &Pod, cpu: bool) -> i64 {
+pub(crate) fn pod_request(pod: &Pod, cpu: bool) -> i64 {
     let name = if cpu { "cpu" } else { "memory" };
     let read = |map: Option<&Resources>| if cpu { milli(map, name) } else { whole_units(map, name) };
     let overhead = read(spec(pod).overhead.as_ref()).unwrap_or_default();
@@ -181,7 +179,7 @@ pub(crate) fn pod_storage_limit(pod: &Pod) -> Option<i64> {
 }
 
 /// Limits of the Pod's cgroup.
-pub fn pod_limits(pod: &Pod) -> PodLimits {
+pub(crate) fn pod_limits(pod: &Pod) -> PodLimits {
     let limit = |cpu: bool| {
         let read = |map: Option<&Resources>| if cpu { milli(map, "cpu") } else { whole_units(map, "memory") };
         let overhead = read(spec(pod).overhead.as_ref()).unwrap_or_default();

@@ -6,17 +6,17 @@ use std::sync::LazyLock;
 static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
 
 /// Annotation: where a Pod came from (`api`, `file`).
-pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
+pub(crate) const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 /// Annotation of a mirror Pod: the hash of the static Pod that it mirrors.
-pub const CONFIG_MIRROR: &str = trireme_machinery::meta::MIRROR;
+pub(crate) const CONFIG_MIRROR: &str = trireme_machinery::meta::MIRROR;
 /// Annotation of a static Pod: the hash of its manifest.
-pub const CONFIG_HASH: &str = "kubernetes.io/config.hash";
+pub(crate) const CONFIG_HASH: &str = "kubernetes.io/config.hash";
 /// Annotation: when the kubelet first saw the Pod.
-pub const CONFIG_SEEN: &str = "kubernetes.io/config.seen";
+pub(crate) const CONFIG_SEEN: &str = "kubernetes.io/config.seen";
 
 /// The list of the spec that a container is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Role {
+pub(crate) enum Role {
     /// `initContainers`; sidecars are those with restartPolicy Always.
     Init,
     /// `containers`.
@@ -26,62 +26,62 @@ pub enum Role {
 }
 
 /// The spec, or an empty one. The API server rejects a Pod without a spec.
-pub fn spec(pod: &Pod) -> &PodSpec {
+pub(crate) fn spec(pod: &Pod) -> &PodSpec {
     pod.spec.as_ref().unwrap_or(&EMPTY)
 }
 
 /// metadata.name
-pub fn name(pod: &Pod) -> &str {
+pub(crate) fn name(pod: &Pod) -> &str {
     pod.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// metadata.namespace
-pub fn namespace(pod: &Pod) -> &str {
+pub(crate) fn namespace(pod: &Pod) -> &str {
     pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
 /// metadata.uid
-pub fn uid(pod: &Pod) -> &str {
+pub(crate) fn uid(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 /// `name_namespace(uid)`: how back-off messages name a Pod.
-pub fn formatted(pod: &Pod) -> String {
+pub(crate) fn formatted(pod: &Pod) -> String {
     format!("{}_{}({})", name(pod), namespace(pod), uid(pod))
 }
 
 /// An annotation's value.
-pub fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+pub(crate) fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
     pod.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// Whether the Pod comes from a manifest on this node.
-pub fn is_static(pod: &Pod) -> bool {
+pub(crate) fn is_static(pod: &Pod) -> bool {
     annotation(pod, CONFIG_SOURCE).is_some_and(|source| source != "api")
 }
 
 /// Whether the Pod only represents a static Pod in the API.
-pub fn is_mirror(pod: &Pod) -> bool {
+pub(crate) fn is_mirror(pod: &Pod) -> bool {
     annotation(pod, CONFIG_MIRROR).is_some()
 }
 
 /// spec.hostNetwork
-pub fn host_network(pod: &Pod) -> bool {
+pub(crate) fn host_network(pod: &Pod) -> bool {
     spec(pod).host_network.unwrap_or_default()
 }
 
 /// Whether the Pod runs in a user namespace of its own (`hostUsers: false`).
-pub fn has_user_namespace(pod: &Pod) -> bool {
+pub(crate) fn has_user_namespace(pod: &Pod) -> bool {
     spec(pod).host_users == Some(false)
 }
 
 /// spec.initContainers
-pub fn init_containers(pod: &Pod) -> &[Container] {
+pub(crate) fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).init_containers.as_deref().unwrap_or_default()
 }
 
 /// Ephemeral containers, converted to regular `Container`s.
-pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
+pub(crate) fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let containers = spec(pod).ephemeral_containers.as_deref().unwrap_or_default();
     containers
         .iter()
@@ -108,7 +108,7 @@ pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
 }
 
 /// A container of any role, by name.
-pub fn container(pod: &Pod, name: &str) -> Option<(Role, Container)> {
+pub(crate) fn container(pod: &Pod, name: &str) -> Option<(Role, Container)> {
     let find = |list: &[Container]| list.iter().find(|container| container.name == name).cloned();
     find(&spec(pod).containers)
         .map(|container| (Role::Regular, container))
@@ -117,22 +117,22 @@ pub fn container(pod: &Pod, name: &str) -> Option<(Role, Container)> {
 }
 
 /// Whether this is an init container that keeps running alongside the regular containers.
-pub fn is_sidecar(container: &Container) -> bool {
+pub(crate) fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }
 
 /// The phase as stored in the API.
-pub fn phase(pod: &Pod) -> &str {
+pub(crate) fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
 }
 
 /// Succeeded or Failed.
-pub fn is_terminal_phase(phase: &str) -> bool {
+pub(crate) fn is_terminal_phase(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
 /// The grace period in seconds: how long the Pod's containers may take to stop.
-pub fn grace_seconds(pod: &Pod) -> i64 {
+pub(crate) fn grace_seconds(pod: &Pod) -> i64 {
     pod.metadata
         .deletion_grace_period_seconds
         .or(spec(pod).termination_grace_period_seconds)

@@ -10,10 +10,8 @@ use std::time::Duration;
 use trireme_client::context::untraced;
 use trireme_service::Backoff;
 
-pub use crate::compat::node_lease::*;
-
 /// Renews the Lease four times within its duration, until cancelled. Pods keep running if that fails.
-pub async fn run(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
+pub(crate) async fn run(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     let period = Duration::from_secs(seconds.unsigned_abs().into()) / 4;
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

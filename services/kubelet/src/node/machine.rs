@@ -10,7 +10,7 @@ use std::path::Path;
 use trireme_machinery::quantity::Quantity;
 
 /// Measures the machine, and subtracts the reserved resources.
-pub fn discover(config: &Config) -> Result<Machine> {
+pub(crate) fn discover(config: &Config) -> Result<Machine> {
     let total = meminfo("MemTotal")?;
     let cgroup_root = config.cgroup_driver.unwrap_or(Driver::Cgroupfs).actual_path(Path::new(&config.cgroup_root));
     let memory = memory_limit(&cgroup_root.to_string_lossy()).map_or(total, |limit| limit.min(total));

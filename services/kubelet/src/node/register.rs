@@ -6,6 +6,7 @@ use crate::api::{Events, Nodes};
 use crate::capacity::Machine;
 use crate::config::Config;
 use crate::cri::Cri;
+use crate::devices::Inventory;
 use crate::error::{Error, Result};
 use crate::pleg::LastRelist;
 use crate::pressure::Pressure;
@@ -21,25 +22,27 @@ use tokio::sync::watch;
 use trireme_client::context::untraced;
 
 /// The inputs of the Node's status, and the clients that write it.
-pub struct Registration {
+pub(crate) struct Registration {
     /// The kubelet's configuration.
-    pub config: Config,
+    pub(crate) config: Config,
     /// The machine.
-    pub machine: Machine,
+    pub(crate) machine: Machine,
     /// The port of the kubelet's HTTPS server.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The runtime.
-    pub cri: Cri,
+    pub(crate) cri: Cri,
     /// The runtime's health.
-    pub runtime: watch::Receiver<Condition>,
+    pub(crate) runtime: watch::Receiver<Condition>,
     /// The time of the last successful PLEG relist.
-    pub last_look: LastRelist,
+    pub(crate) last_relist: LastRelist,
     /// The node's pressure conditions, published by the eviction manager.
-    pub pressure: watch::Receiver<Pressure>,
+    pub(crate) pressure: watch::Receiver<Pressure>,
+    /// The devices that device plugins offer.
+    pub(crate) inventory: watch::Receiver<Inventory>,
     /// The API client for Nodes and Leases.
-    pub nodes: Arc<dyn Nodes>,
+    pub(crate) nodes: Arc<dyn Nodes>,
     /// Records events.
-    pub events: Arc<dyn Events>,
+    pub(crate) events: Arc<dyn Events>,
 }
 
 /// The state that one sync passes to the next.
@@ -53,13 +56,14 @@ pub(super) struct SyncState {
 impl Registration {
     /// Registers the Node if necessary, and writes its status if that has changed or is due.
     pub(super) async fn sync(&self, state: &mut SyncState) -> Result<()> {
-        let (condition, last_relist) = (self.runtime.borrow().clone(), *self.last_look.borrow());
+        let (condition, last_relist) = (self.runtime.borrow().clone(), *self.last_relist.borrow());
         let stored = untraced(self.stored_status()).await?;
         // A deleted Node is registered again.
         state.registered &= stored.is_some();
         let stored = stored.unwrap_or_default();
         let previous = stored.conditions.clone().unwrap_or_default();
         let pressure = *self.pressure.borrow();
+        let inventory = self.inventory.borrow().clone();
         state.runtime_ready_since =
             condition.runtime.is_ok().then(|| state.runtime_ready_since.unwrap_or_else(Instant::now));
         let mut status = status::generate(Inputs {
@@ -72,6 +76,7 @@ impl Registration {
             last_relist: last_relist.or(state.runtime_ready_since.filter(|_| state.registered)),
             images: status::images(&self.cri, self.config.status_max_images).await,
             pressure,
+            inventory,
             previous: &previous,
             now: Timestamp::now(),
         });
@@ -135,9 +140,7 @@ impl Registration {
         for (name, amount) in extended {
             patch["status"]["allocatable"][name] = json!(amount);
         }
-        let names = Vec::from_iter(
-            self.config.devices.iter().flat_map(|devices| devices.inventory.borrow().clone().into_keys()),
-        );
+        let names = Vec::from_iter(self.inventory.borrow().keys().cloned());
         if !names.is_empty() {
             patch["metadata"] = json!({"annotations": {crate::devices::RESOURCES_ANNOTATION: names.join(",")}});
         }

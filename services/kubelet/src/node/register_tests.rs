@@ -89,8 +89,9 @@ impl Fixture {
             port: 1,
             cri: Cri::unavailable(),
             runtime,
-            last_look: last_relist,
+            last_relist,
             pressure: watch::channel(Pressure::default()).1,
+            inventory: watch::channel(Default::default()).1,
             nodes: nodes.clone(),
             events: recorded.clone(),
         };

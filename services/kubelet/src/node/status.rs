@@ -4,6 +4,7 @@ use super::info;
 use crate::capacity::{Allocatable, Machine};
 use crate::config::Config;
 use crate::cri::{Cri, Identity};
+use crate::devices::Inventory;
 use crate::pressure::Pressure;
 use crate::runtime_health::Condition;
 use k8s_openapi::api::core::v1::{
@@ -30,6 +31,7 @@ pub(super) struct Inputs<'a> {
     pub(super) last_relist: Option<Instant>,
     pub(super) images: Vec<ContainerImage>,
     pub(super) pressure: Pressure,
+    pub(super) inventory: Inventory,
     pub(super) previous: &'a [NodeCondition],
     pub(super) now: Timestamp,
 }
@@ -60,9 +62,9 @@ pub(super) fn generate(inputs: Inputs<'_>) -> NodeStatus {
         resources
     };
     let (mut capacity, mut allocatable) = (resources(&capacity), resources(allocatable));
-    for (name, resource) in inputs.config.devices.iter().flat_map(|devices| devices.inventory.borrow().clone()) {
+    for (name, resource) in &inputs.inventory {
         capacity.insert(name.clone(), Quantity(resource.devices.len().to_string()));
-        allocatable.insert(name, Quantity(resource.healthy().count().to_string()));
+        allocatable.insert(name.clone(), Quantity(resource.healthy().count().to_string()));
     }
     NodeStatus {
         addresses: Some(internal.chain([hostname]).collect()),

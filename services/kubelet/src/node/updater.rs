@@ -21,7 +21,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Registration {
     /// Registers the Node, then updates its status until cancelled.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         self.start().await.stopped().await;
     }
 
@@ -54,9 +54,8 @@ impl Updater {
         let runtime = WatchStream::from_changes(registration.runtime.clone()).map(drop);
         let pressure = WatchStream::from_changes(registration.pressure.clone()).map(drop);
         // A Node that was registered before the first relist is NotReady until the next sync.
-        let first_relist = WatchStream::new(registration.last_look.clone()).filter(|at| ready(at.is_some())).take(1);
-        let inventory = registration.config.devices.as_ref().map(|devices| devices.inventory.subscribe());
-        let devices = stream::iter(inventory).flat_map(WatchStream::new).map(drop);
+        let first_relist = WatchStream::new(registration.last_relist.clone()).filter(|at| ready(at.is_some())).take(1);
+        let devices = WatchStream::new(registration.inventory.clone()).map(drop);
         Self {
             state: SyncState::default(),
             changes: stream::select(stream::select(runtime, pressure), stream::select(first_relist.map(drop), devices))

@@ -1,10 +1,11 @@
 //! Checks that no Pod field is accepted but ignored: each must be listed here with how it is handled.
 
-use super::spec::{container, dns, downward, env, sandbox, security};
-use super::{plan, resources, view};
+use super::plan;
+use super::spec::{container, dns, env, sandbox, security};
 use crate::admission::{self, sysctls::Allowlist};
 use crate::api::Standalone;
 use crate::capacity::Allocatable;
+use crate::model::{downward, resources, view};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::jiff::Timestamp;
 use serde::de::{Deserialize, Deserializer, Error as _, Visitor, value};
@@ -199,7 +200,7 @@ impl<'de> Deserializer<'de> for FieldNames<'_> {
 }
 
 /// Everything that the pure parts of the kubelet derive from a Pod, or the error that stops it.
-async fn effect(pod: &Value) -> crate::Result<String> {
+async fn effect(pod: &Value) -> crate::error::Result<String> {
     let pod: core::Pod = serde_json::from_value(pod.clone()).unwrap();
     let container = &view::spec(&pod).containers[0];
     let allocatable = Allocatable { milli_cpu: 1000, memory: 1 << 30, storage: 0, pods: 1 };
@@ -230,7 +231,8 @@ async fn effect(pod: &Value) -> crate::Result<String> {
         restart_count: 0,
         image_ref: "sha256:0",
         image_user: &security::ImageUser::from_image(None),
-        env: &env::make(&pod, container, &downward::DownwardValues::default(), &Standalone, &[]).await?,
+        env: &env::make(&pod, container, &downward::DownwardValues::default(), &Standalone, &[], &Default::default())
+            .await?,
         mounts: Vec::new(),
         root_dir: dir.path(),
         pod_dir: dir.path(),

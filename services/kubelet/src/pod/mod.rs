@@ -3,9 +3,7 @@
 
 #[cfg(test)]
 mod field_tests;
-pub mod images;
-pub mod plan;
-pub mod spec;
-pub mod status;
-
-pub use crate::compat::pod::*;
+pub(crate) mod images;
+pub(crate) mod plan;
+pub(crate) mod spec;
+pub(crate) mod status;

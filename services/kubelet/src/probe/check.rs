@@ -20,7 +20,7 @@ const GRPC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a probe did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The container failed the check.
     Failed(String),
     /// The check could not be run.
@@ -29,7 +29,7 @@ pub enum Failure {
 
 /// The action of a probe.
 #[derive(Debug, Clone)]
-pub enum Check {
+pub(crate) enum Check {
     /// Run a command in the container.
     Exec(Vec<String>),
     /// Send an HTTP GET request.
@@ -42,7 +42,7 @@ pub enum Check {
 
 impl Check {
     /// Reads a probe's handler; `ip` is the Pod's.
-    pub fn from_probe(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
+    pub(crate) fn from_probe(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
         let errored = |error: Error| Failure::Errored(error.to_string());
         if let Some(exec) = &probe.exec {
             // As upstream, a variable whose value comes from elsewhere expands to nothing.
@@ -66,13 +66,18 @@ impl Check {
         Err(Failure::Errored(format!("missing probe handler for {}", container.name)))
     }
 
-    /// Runs the check.
-    pub async fn run(&self, cri: &Cri, container_id: &str, timeout: Duration) -> Result<(), Failure> {
+    /// Runs the check. A success may come with a warning.
+    pub(crate) async fn run(
+        &self,
+        cri: &Cri,
+        container_id: &str,
+        timeout: Duration,
+    ) -> Result<Option<String>, Failure> {
         match self {
-            Self::Exec(command) => exec(cri, container_id, command, timeout).await,
+            Self::Exec(command) => exec(cri, container_id, command, timeout).await.map(|()| None),
             Self::Http(target) => http::probe(target, timeout).await,
-            Self::Tcp(host, port) => tcp(host, *port, timeout).await,
-            Self::Grpc(host, port, service) => grpc(host, *port, service, timeout).await,
+            Self::Tcp(host, port) => tcp(host, *port, timeout).await.map(|()| None),
+            Self::Grpc(host, port, service) => grpc(host, *port, service, timeout).await.map(|()| None),
         }
     }
 }

@@ -38,7 +38,7 @@ async fn serve(responses: &[&str]) -> (Target, JoinHandle<Vec<String>>) {
 
 async fn probe_response(response: &str) -> Result<Option<String>, Failure> {
     let (target, _server) = serve(&[response]).await;
-    probe_with_warning(&target, TIMEOUT).await
+    probe(&target, TIMEOUT).await
 }
 
 #[tokio::test]
@@ -179,5 +179,5 @@ async fn probe_reaches_a_server_that_speaks_only_http2() {
         stream
     };
     let (result, _stream) = tokio::join!(probe(&target, TIMEOUT), server);
-    assert_eq!(result, Ok(()));
+    assert_eq!(result, Ok(None));
 }

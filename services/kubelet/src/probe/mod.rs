@@ -5,15 +5,14 @@
 
 mod check;
 mod exchange;
-pub mod http;
+pub(crate) mod http;
 mod request;
 mod tls;
 mod watcher;
 
-pub use crate::compat::probe::*;
 pub(crate) use check::resolve_port;
-pub use check::{Check, Failure};
-pub use watcher::{OutcomeCallback, Watchers};
+pub(crate) use check::{Check, Failure};
+pub(crate) use watcher::{OutcomeCallback, Watchers};
 
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::HashMap;
@@ -22,7 +21,7 @@ use std::time::Duration;
 
 /// The kind of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Holds back the other probes until it succeeds.
     Startup,
     /// Decides whether the container gets traffic.
@@ -33,7 +32,7 @@ pub enum Kind {
 
 impl Kind {
     /// The name in events.
-    pub fn title(self) -> &'static str {
+    pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
             Self::Readiness => "Readiness",
@@ -44,13 +43,13 @@ impl Kind {
 
 /// A probe result that has reached its threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The runtime's id of the container.
-    pub container_id: String,
+    pub(crate) container_id: String,
     /// The kind of the probe.
-    pub kind: Kind,
+    pub(crate) kind: Kind,
     /// Success, by the probe's thresholds.
-    pub success: bool,
+    pub(crate) success: bool,
 }
 
 /// One run of a probe, before thresholds are applied.
@@ -69,19 +68,14 @@ pub(crate) type Observer = Arc<dyn Fn(Observation) + Send + Sync>;
 
 /// The latest results of a Pod's probes. A probe without a result has no entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Results {
+pub(crate) struct Results {
     entries: HashMap<(String, Kind), bool>,
 }
 
 impl Results {
     /// Stores a result, and returns whether it changed.
-    pub fn set(&mut self, outcome: Outcome) -> bool {
+    pub(crate) fn set(&mut self, outcome: Outcome) -> bool {
         self.entries.insert((outcome.container_id, outcome.kind), outcome.success) != Some(outcome.success)
-    }
-
-    /// Drops the results of containers that no longer exist.
-    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
-        self.entries.retain(|(id, _), _| exists(id));
     }
 
     fn get(&self, id: &str, kind: Kind) -> Option<bool> {
@@ -89,17 +83,17 @@ impl Results {
     }
 
     /// The result of the startup probe.
-    pub fn startup(&self, id: &str) -> Option<bool> {
+    pub(crate) fn startup(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Startup)
     }
 
     /// The result of the readiness probe.
-    pub fn readiness(&self, id: &str) -> Option<bool> {
+    pub(crate) fn readiness(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Readiness)
     }
 
     /// The result of the liveness probe.
-    pub fn liveness(&self, id: &str) -> Option<bool> {
+    pub(crate) fn liveness(&self, id: &str) -> Option<bool> {
         self.get(id, Kind::Liveness)
     }
 }

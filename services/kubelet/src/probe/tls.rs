@@ -11,21 +11,28 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::{DigitallySignedStruct, Error, InvalidMessage, SignatureScheme};
 
-/// The error when the server does not speak TLS, as Go's client reports it.
-pub(super) const PLAIN_HTTP_ERROR: &str = "http: server gave HTTP response to HTTPS client";
+/// Why a handshake has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    /// The server does not speak TLS. The message is that of Go's client.
+    #[error("http: server gave HTTP response to HTTPS client")]
+    PlainHttp,
+    #[error("{0}")]
+    Other(String),
+}
 
 pub(super) async fn handshake(
     host: &str,
     stream: TcpStream,
     protocols: &[&str],
-) -> Result<TlsStream<TcpStream>, String> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+) -> Result<TlsStream<TcpStream>, HandshakeError> {
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| HandshakeError::Other(error.to_string()))?;
     let config = trireme_service::tls::client_config_with(Arc::new(NoVerification), None, protocols);
-    let connector = TlsConnector::from(config.map_err(|error| error.to_string())?);
+    let connector = TlsConnector::from(config.map_err(|error| HandshakeError::Other(error.to_string()))?);
     connector.connect(name, stream).await.map_err(|error| {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => PLAIN_HTTP_ERROR.to_owned(),
-            _ => error.to_string(),
+            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => HandshakeError::PlainHttp,
+            _ => HandshakeError::Other(error.to_string()),
         }
     })
 }

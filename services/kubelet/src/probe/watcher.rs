@@ -25,11 +25,11 @@ const EARLY_PROBES: u32 = 4;
 const EARLY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Called with each result that has reached its threshold.
-pub type OutcomeCallback = Arc<dyn Fn(Outcome) + Send + Sync>;
+pub(crate) type OutcomeCallback = Arc<dyn Fn(Outcome) + Send + Sync>;
 
 /// The probe tasks of one Pod. Dropping it cancels them.
 #[derive(Default)]
-pub struct Watchers {
+pub(crate) struct Watchers {
     tasks: HashMap<(String, Kind), JoinHandle<()>>,
     observer: Option<Observer>,
 }
@@ -40,7 +40,7 @@ impl Watchers {
     }
 
     /// Starts the tasks of running containers and cancels the others. A terminating Pod has only readiness probes.
-    pub fn adjust(
+    pub(crate) fn adjust(
         &mut self,
         pod: &Arc<Pod>,
         state: &PodState,
@@ -146,10 +146,8 @@ struct ContainerProbe {
 #[async_trait]
 impl Prober for ContainerProbe {
     async fn attempt(&self, timeout: Duration) -> Result<Option<String>, Failure> {
-        match Check::from_probe(&self.probe, &self.container, &self.ip)? {
-            Check::Http(target) => super::http::probe_with_warning(&target, timeout).await,
-            check => check.run(&self.cri, &self.container_id, timeout).await.map(|()| None),
-        }
+        let check = Check::from_probe(&self.probe, &self.container, &self.ip)?;
+        check.run(&self.cri, &self.container_id, timeout).await
     }
 }
 

@@ -24,7 +24,9 @@ pub(super) async fn request(
     if !is_operator(request.conn_data::<Caller>()) {
         return text_response(403, "Forbidden: only a machine of the control plane may send this request\n");
     }
-    let [binary, arguments @ ..] = &state.agent_command[..] else { return text_response(404, "404 page not found\n") };
+    let [binary, arguments @ ..] = &state.host.config.agent_command[..] else {
+        return text_response(404, "404 page not found\n");
+    };
     let parent = trireme_telemetry::http::extract_actix(request.headers()).map(|parent| parent.to_string());
     let mut command = Command::new(binary);
     command.args(arguments).arg(format!("--request={name}")).env("TRACEPARENT", parent.unwrap_or_default());

@@ -22,7 +22,7 @@ const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves until it is dropped, or not at all for port 0.
-pub async fn serve(address: IpAddr, port: u16) {
+pub(crate) async fn serve(address: IpAddr, port: u16) {
     if port == 0 {
         return;
     }

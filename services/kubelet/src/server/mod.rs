@@ -9,7 +9,7 @@ mod agent;
 mod bridge;
 mod error_channel;
 mod forward;
-pub mod healthz;
+pub(crate) mod healthz;
 mod read_ahead;
 mod relay;
 mod remote;
@@ -21,16 +21,12 @@ mod stats;
 mod system_logs;
 mod websocket;
 
-/// Reads the logs of containers.
-pub mod logs {
-    pub use crate::logs::*;
-}
-
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::cri::state::Stage;
 use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::logs;
 use crate::logs::{LogFile, Options};
 use crate::manager::{Manager, Query};
 use crate::model::view;
@@ -53,23 +49,22 @@ use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
 const SETTINGS: Settings = Settings {
     workers: 1,
     keep_alive: Duration::from_secs(5),
-    head: Duration::from_secs(32),
-    shutdown: 1,
-    retires: false,
+    head_timeout: Duration::from_secs(32),
+    shutdown_seconds: 1,
+    sends_goaway: false,
 };
 
 /// The state of the handlers.
 #[derive(Clone)]
-pub struct State {
+pub(crate) struct State {
     host: Arc<Host>,
     manager: Address<Manager>,
     authorizer: Authorizer,
     health: Health,
-    agent_command: Arc<[String]>,
 }
 
 /// Binds the port; a port of 0 is chosen by the system.
-pub fn bind(config: &Config) -> Result<(TcpListener, u16)> {
+pub(crate) fn bind(config: &Config) -> Result<(TcpListener, u16)> {
     let address = (config.address.as_str(), config.port);
     let bind_error = |error: std::io::Error| {
         Error::Config(format!(
@@ -83,22 +78,11 @@ pub fn bind(config: &Config) -> Result<(TcpListener, u16)> {
 }
 
 /// Serves until the handle is stopped. To be called inside an actix system.
-pub fn serve(
+pub(crate) fn serve(
     host: Arc<Host>,
     manager: Address<Manager>,
     health: Health,
     listener: TcpListener,
-) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
-    serve_with_agent(host, manager, health, listener, Vec::new())
-}
-
-/// Like [`serve`], with the value of `--agent-command`.
-pub(crate) fn serve_with_agent(
-    host: Arc<Host>,
-    manager: Address<Manager>,
-    health: Health,
-    listener: TcpListener,
-    agent_command: Vec<String>,
 ) -> Result<(ServerHandle, impl Future<Output = std::io::Result<()>> + use<>)> {
     let identity = identity(&host.config)?;
     let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
@@ -108,7 +92,7 @@ pub(crate) fn serve_with_agent(
     };
     let tls = tls::server_config(&identity, &client_auth, tls::ALPN_HTTP).map_err(invalid)?;
     let authorizer = Authorizer::new(&host.config.node_name, host.api.reviews.clone());
-    let state = State { host, manager, authorizer, health, agent_command: agent_command.into() };
+    let state = State { host, manager, authorizer, health };
     let server = trireme_https::serve(listener, &tls, SETTINGS, access::store_peer_identity, move || {
         App::new()
             .app_data(web::Data::new(state.clone()))

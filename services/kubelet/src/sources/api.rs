@@ -14,7 +14,13 @@ const NODE_MAX_AGE: Duration = Duration::from_secs(1);
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forwards the node's Pods to the manager, and all of them again whenever the manager has restarted.
-pub async fn follow(client: Client, node: String, tasks: Tasks, manager: Address<Manager>, mut starts: StartCount) {
+pub(crate) async fn follow(
+    client: Client,
+    node: String,
+    tasks: Tasks,
+    manager: Address<Manager>,
+    mut starts: StartCount,
+) {
     let informer = Informer::<Pod>::builder(&client).fields(format!("spec.nodeName={node}")).start(&tasks);
     loop {
         starts.mark_unchanged();

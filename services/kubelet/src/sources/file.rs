@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 type FileVersions = BTreeMap<PathBuf, (SystemTime, u64)>;
 
 /// Sends the static Pods to the manager whenever they change.
-pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut starts: StartCount) {
+pub(crate) async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut starts: StartCount) {
     let mut last: Option<FileVersions> = None;
     let mut first_seen = BTreeMap::new();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);

@@ -42,7 +42,8 @@ pub(super) fn decode(text: &[u8], file: &Path, node: &str) -> Result<Pod> {
     }
     let pods =
         Registry::builtin().by_kind("", "v1", "Pod").ok_or_else(|| invalid(&"the kind Pod is not registered"))?;
-    let (mut value, _) = pods.decode(manifest, Strictness::Ignore).map_err(|status| invalid(&status.message))?;
+    let (mut value, _) =
+        pods.decode(manifest, Strictness::Ignore).map_err(|error| invalid(&pods.cannot_be_handled(&error).message))?;
     let name = value["metadata"]["name"].as_str().filter(|name| !name.is_empty());
     let name = format!("{}-{}", name.ok_or_else(|| invalid(&"name is needed for the pod"))?, node.to_lowercase());
     let uid = uid(&value, file, node);

@@ -1,5 +1,5 @@
 //! Where Pods come from: the API server and manifests of this node.
 
-pub mod api;
-pub mod file;
+pub(crate) mod api;
+pub(crate) mod file;
 mod manifest;

@@ -18,7 +18,7 @@ pub(crate) mod volume_metrics;
 
 pub(crate) use collect::{Detail, Sources, pids};
 pub(crate) use exposition::CONTENT_TYPE;
-pub use provider::StatsProvider;
+pub(crate) use provider::StatsProvider;
 
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,7 @@ const FIRST_RATE_DELAY: Duration = Duration::from_millis(250);
 
 /// A handle to the node's stats provider.
 #[derive(Clone)]
-pub struct StatsProvider {
+pub(crate) struct StatsProvider {
     address: Address<Provider>,
     sources: Arc<Sources>,
 }

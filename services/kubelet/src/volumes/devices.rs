@@ -9,7 +9,7 @@ use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
 /// The raw block volumes of a container.
-pub fn devices(container: &Container, volumes: &Volumes) -> Result<Vec<pb::Device>> {
+pub(crate) fn devices(container: &Container, volumes: &Volumes) -> Result<Vec<pb::Device>> {
     let device = |VolumeDevice { name, device_path }: &VolumeDevice| {
         let volume = volumes.get(name).filter(|volume| volume.kind == Kind::Block).ok_or_else(|| {
             Error::Pod(format!("cannot find block volume {name:?} to pass into container {:?}", container.name))

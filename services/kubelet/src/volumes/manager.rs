@@ -11,7 +11,7 @@ use super::volume::{Mounted, Volumes};
 use super::{VolumeRoot, needs, plugins};
 use crate::api::{Events, Objects};
 use crate::blocking;
-use crate::csi::{ATTACH_LIMIT, Csi};
+use crate::csi::Csi;
 use crate::error::{Error, Result};
 use crate::model::downward::DownwardValues;
 use crate::model::view;
@@ -33,32 +33,32 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The dependencies of the volume manager.
 #[derive(Clone)]
-pub struct Dependencies {
+pub(crate) struct Dependencies {
     /// The directories of Pods.
-    pub root: VolumeRoot,
+    pub(crate) root: VolumeRoot,
     /// `--local-path-dir`.
-    pub local_path_dir: Option<PathBuf>,
+    pub(crate) local_path_dir: Option<PathBuf>,
     /// `None` without an API server.
-    pub csi: Option<Csi>,
+    pub(crate) csi: Option<Csi>,
     /// The node's values for the downward API.
-    pub downward_values: DownwardValues,
+    pub(crate) downward_values: DownwardValues,
     /// The source of ConfigMaps, Secrets, claims and tokens.
-    pub objects: Arc<dyn Objects>,
+    pub(crate) objects: Arc<dyn Objects>,
     /// Receives `FailedMount`.
-    pub events: Arc<dyn Events>,
+    pub(crate) events: Arc<dyn Events>,
     /// Called with a Pod's UID when a volume became ready after its worker had stopped waiting, or can never be.
-    pub on_mounted: Arc<dyn Fn(&str) + Send + Sync>,
+    pub(crate) on_mounted: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 /// A handle to the node's volume manager.
 #[derive(Debug, Clone)]
-pub struct VolumeManager {
+pub(crate) struct VolumeManager {
     address: Address<Manager>,
 }
 
 impl VolumeManager {
     /// Starts the actor.
-    pub fn start(dependencies: Dependencies) -> Self {
+    pub(crate) fn start(dependencies: Dependencies) -> Self {
         let plugins: Arc<[_]> =
             plugins::built_in(&dependencies.root, dependencies.local_path_dir.clone(), dependencies.csi.clone()).into();
         let dependencies = Arc::new(dependencies);
@@ -72,12 +72,12 @@ impl VolumeManager {
     }
 
     /// Starts setting up or refreshing the volumes of a Pod, without waiting for the result.
-    pub async fn refresh(&self, pod: &Arc<Pod>) -> Result<()> {
+    pub(crate) async fn refresh(&self, pod: &Arc<Pod>) -> Result<()> {
         self.set_desired(pod).await.map(drop)
     }
 
     /// Like [`Self::refresh`], but waits briefly and returns the volumes that are usable.
-    pub async fn wait_for_available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+    pub(crate) async fn wait_for_available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
         Ok(self.settle(pod).await?.mounted)
     }
 
@@ -88,10 +88,10 @@ impl VolumeManager {
     }
 
     /// Like [`Self::wait_for_available`], but fails unless every volume is usable.
-    pub async fn require_all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
+    pub(crate) async fn require_all(&self, pod: &Arc<Pod>) -> Result<Volumes> {
         let Progress { mounted: volumes, exceeds_limit, errors, .. } = self.settle(pod).await?;
         if exceeds_limit {
-            return Err(Error::Pod(ATTACH_LIMIT.to_owned()));
+            return Err(Error::AttachLimit);
         }
         let names = needs::volumes(pod).map(|volume| volume.name.as_str());
         let missing: Vec<&str> = names.filter(|name| !volumes.contains_key(*name)).collect();
@@ -103,14 +103,14 @@ impl VolumeManager {
     }
 
     /// Releases the volumes of a Pod whose containers have stopped, and removes its directory.
-    pub async fn tear_down(&self, uid: &str) -> Result<()> {
+    pub(crate) async fn tear_down(&self, uid: &str) -> Result<()> {
         let (done, outcome) = oneshot::channel();
         self.address.send(TearDown { uid: uid.to_owned(), done }).await.map_err(unavailable)?;
         outcome.await.map_err(|_| unavailable(ActorError::Restarted))?.map_err(Error::Pod)
     }
 
     /// The usable volumes of all Pods, by Pod UID.
-    pub async fn mounted(&self) -> Result<HashMap<String, Volumes>> {
+    pub(crate) async fn mounted(&self) -> Result<HashMap<String, Volumes>> {
         self.address.send(ListMounted).await.map_err(unavailable)
     }
 
@@ -269,7 +269,7 @@ impl Manager {
         let (dependencies, plugins) = (self.dependencies.clone(), self.plugins.clone());
         let work = async move {
             let (downward_values, objects) = (&dependencies.downward_values, &*dependencies.objects);
-            let request = Request { pod: &pod, downward_values, objects, credentials: Some(&mut credentials) };
+            let request = Request { pod: &pod, downward_values, objects, credentials: &mut credentials };
             (operation::prepare(&plugins, &volume, request).await, credentials)
         };
         let work = actix::fut::wrap_future(work.instrument(span));
@@ -310,7 +310,8 @@ impl Manager {
         let Some(pod) = self.state.pods.get_mut(uid) else { return };
         let Some(state) = pod.volumes.get_mut(name) else { return };
         state.error = outcome.as_ref().err().map(ToString::to_string);
-        state.exceeds_limit = state.error.as_ref().is_some_and(|error| error.ends_with(ATTACH_LIMIT));
+        state.exceeds_limit =
+            matches!(&outcome, Err(Error::Mount { cause, .. }) if matches!(**cause, Error::AttachLimit));
         match outcome {
             Ok(mounted) => {
                 let should_notify = state.mounted.is_none() && pod.progress.receiver_count() == 0;

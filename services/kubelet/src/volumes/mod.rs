@@ -31,13 +31,11 @@ mod token;
 mod trust;
 mod volume;
 
-pub use crate::compat::volumes::*;
-pub use credentials::Credentials;
-pub use devices::devices;
-pub use manager::{Dependencies, VolumeManager};
-pub use needs::warm;
-pub use root::VolumeRoot;
-pub use volume::{ClaimRef, Kind, Mounted, Volumes};
+pub(crate) use credentials::Credentials;
+pub(crate) use devices::devices;
+pub(crate) use manager::{Dependencies, VolumeManager};
+pub(crate) use root::VolumeRoot;
+pub(crate) use volume::{ClaimRef, Kind, Mounted, Volumes};
 
 #[cfg(test)]
 mod identity_tests;

@@ -14,7 +14,13 @@ pub(super) type Env = BTreeMap<String, String>;
 
 impl VolumeRoot {
     /// The mounts of a container: its volumes, and the Pod's /etc/hosts unless it has its own. Blocks.
-    pub fn mounts(&self, pod: &Pod, container: &Container, volumes: &Volumes, env: &Env) -> Result<Vec<pb::Mount>> {
+    pub(crate) fn mounts(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        volumes: &Volumes,
+        env: &Env,
+    ) -> Result<Vec<pb::Mount>> {
         let mut mounts = Vec::new();
         let mut projected = Vec::new();
         let mut mounts_etc_hosts = false;
@@ -48,7 +54,7 @@ impl VolumeRoot {
     }
 
     /// The /etc/hosts of a Pod.
-    pub fn hosts_file(&self, uid: &str) -> std::path::PathBuf {
+    pub(crate) fn hosts_file(&self, uid: &str) -> std::path::PathBuf {
         self.pod_dir(uid).join("etc-hosts")
     }
 

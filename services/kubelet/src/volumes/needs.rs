@@ -1,8 +1,7 @@
 //! The volumes that a Pod needs, and the API objects that they refer to.
 
-use crate::api::Objects;
 use crate::model::view::{self, spec};
-use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeProjection};
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use std::collections::BTreeSet;
 
 /// The volumes that a container uses. Others are not set up, so they cannot keep a Pod from starting.
@@ -27,27 +26,4 @@ fn devices(pod: &Pod) -> impl Iterator<Item = &str> {
     let ephemeral = spec(pod).ephemeral_containers.iter().flatten().map(|container| &container.volume_devices);
     let lists = containers.map(|container| &container.volume_devices).chain(ephemeral);
     lists.flatten().flatten().map(|device| device.name.as_str())
-}
-
-fn projections(pod: &Pod) -> impl Iterator<Item = &VolumeProjection> {
-    let projected = volumes(pod).filter_map(|volume| volume.projected.as_ref());
-    projected.flat_map(|source| source.sources.iter().flatten())
-}
-
-/// The Pod's service account token projections.
-pub(super) fn tokens(pod: &Pod) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
-    projections(pod).filter_map(|projection| projection.service_account_token.as_ref())
-}
-
-/// Prefetches the volumes' ConfigMaps and Secrets. Errors are reported later, when a volume needs the object.
-pub async fn warm(pod: &Pod, objects: &dyn Objects) {
-    let config_maps: BTreeSet<&str> = volumes(pod)
-        .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))
-        .chain(projections(pod).filter_map(|projection| Some(projection.config_map.as_ref()?.name.as_str())))
-        .collect();
-    let secrets: BTreeSet<&str> = volumes(pod)
-        .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref())
-        .chain(projections(pod).filter_map(|projection| Some(projection.secret.as_ref()?.name.as_str())))
-        .collect();
-    crate::api::prefetch(objects, view::namespace(pod), config_maps, secrets).await;
 }

@@ -1,13 +1,10 @@
 //! The steps that the volume manager runs for one volume. Their errors are the messages of `FailedMount` events.
 
 use super::plugin::{Mounter, Plugin, Request, Sharing, Source};
-use super::volume::{Mounted, Volumes};
-use super::{Credentials, VolumeRoot, claim, needs, plugins};
-use crate::api::Objects;
+use super::volume::Mounted;
+use super::{VolumeRoot, claim};
 use crate::error::{Error, Result};
-use crate::model::downward::DownwardValues;
-use crate::model::view;
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::Volume;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -37,18 +34,18 @@ pub(super) async fn prepare(
     let display_name = persistent_volume.as_deref().unwrap_or(name);
     if let Some(bound) = &bound {
         let checked = claim::check_node_affinity(&bound.spec, request.objects).await;
-        checked.map_err(|error| mount_error("NodeAffinity check", display_name, &error))?;
+        checked.map_err(|error| mount_error("NodeAffinity check", display_name, error))?;
     }
     let source = bound.as_ref().map_or(Source::Inline(volume), Source::Persistent);
     for plugin in plugins {
         let mounter =
-            plugin.prepare(source, &mut request).await.map_err(|error| mount_error("SetUp", display_name, &error))?;
+            plugin.prepare(source, &mut request).await.map_err(|error| mount_error("SetUp", display_name, error))?;
         if let Some(mounter) = mounter {
             return Ok(Prepared { plugin: plugin.clone(), persistent_volume, volume: name.clone(), mounter });
         }
     }
     let unsupported = Error::Pod(format!("no volume plugin matched: {} is not supported", describe(source)));
-    Err(mount_error("SetUp", display_name, &unsupported))
+    Err(mount_error("SetUp", display_name, unsupported))
 }
 
 impl Prepared {
@@ -58,7 +55,7 @@ impl Prepared {
         let outcome = root
             .make_pod_dirs(uid)
             .and_then(|()| timed(&*self.plugin, "volume_mount", || self.mounter.set_up(&dir, sharing)));
-        outcome.map_err(|error| mount_error("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), &error))
+        outcome.map_err(|error| mount_error("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), error))
     }
 }
 
@@ -73,8 +70,8 @@ pub(super) fn timed<T>(plugin: &dyn Plugin, operation: &'static str, work: impl 
     result
 }
 
-fn mount_error(step: &str, volume: &str, error: &Error) -> Error {
-    Error::Pod(format!("MountVolume.{step} failed for volume \"{volume}\" : {error}"))
+fn mount_error(step: &'static str, volume: &str, cause: Error) -> Error {
+    Error::Mount { step, volume: volume.to_owned(), cause: Box::new(cause) }
 }
 
 /// Names the type of a source by its field in the API.
@@ -92,27 +89,5 @@ fn describe(source: Source<'_>) -> String {
     match entries.find(|(field, value)| value.is_object() && !NON_SOURCE_FIELDS.contains(&field.as_str())) {
         Some((field, _)) => format!("the volume type {field}"),
         None => "a volume without a source".to_owned(),
-    }
-}
-
-impl VolumeRoot {
-    /// Sets up the volumes of one Pod in order, once, on the calling thread: for tools that run no
-    /// [`VolumeManager`](super::VolumeManager). Without `credentials`, tokens and certificates are left out.
-    pub async fn set_up(
-        &self,
-        pod: &Pod,
-        downward_values: &DownwardValues,
-        objects: &dyn Objects,
-        mut credentials: Option<&mut Credentials>,
-    ) -> Result<Volumes> {
-        let (plugins, uid) = (plugins::built_in(self, None, None), view::uid(pod));
-        self.make_pod_dirs(uid)?;
-        let mut volumes = Volumes::new();
-        for volume in needs::volumes(pod) {
-            let request = Request { pod, downward_values, objects, credentials: credentials.as_deref_mut() };
-            let prepared = prepare(&plugins, volume, request).await?;
-            volumes.insert(volume.name.clone(), prepared.set_up(self, uid, Sharing::Exclusive)?);
-        }
-        Ok(volumes)
     }
 }

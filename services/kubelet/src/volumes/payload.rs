@@ -31,8 +31,7 @@ pub(super) struct Sources<'a> {
     pub(super) pod: &'a Pod,
     pub(super) downward_values: &'a DownwardValues,
     pub(super) objects: &'a dyn Objects,
-    /// If `None`, tokens and certificates are left out.
-    pub(super) credentials: Option<&'a mut Credentials>,
+    pub(super) credentials: &'a mut Credentials,
     pub(super) volume: &'a str,
 }
 
@@ -103,9 +102,8 @@ impl Sources<'_> {
             } else if let Some(source) = &projection.downward_api {
                 payload.extend(self.downward(source.items.as_deref().unwrap_or_default(), mode)?);
             } else if let Some(source) = &projection.service_account_token {
-                if let Some(token) = self.token(source, mode).await? {
-                    payload.insert(source.path.clone(), token);
-                }
+                let token = self.token(source, mode).await?;
+                payload.insert(source.path.clone(), token);
             } else if let Some(source) = &projection.cluster_trust_bundle {
                 let anchors = trust::trust_anchors(source, self.objects).await?;
                 payload.insert(source.path.clone(), self.restricted_file(anchors, mode));
@@ -118,17 +116,16 @@ impl Sources<'_> {
         Ok(payload)
     }
 
-    async fn token(&mut self, source: &ServiceAccountTokenProjection, mode: i32) -> Result<Option<File>> {
-        let Some(credentials) = self.credentials.as_deref_mut() else { return Ok(None) };
-        let token = credentials.tokens.get(self.pod, source, self.objects).await?;
-        Ok(Some(self.restricted_file(token.into_bytes(), mode)))
+    async fn token(&mut self, source: &ServiceAccountTokenProjection, mode: i32) -> Result<File> {
+        let token = self.credentials.tokens.get(self.pod, source, self.objects).await?;
+        Ok(self.restricted_file(token.into_bytes(), mode))
     }
 
     /// The key, the certificate chain and the bundle of both, at the specified paths.
     async fn certificate(&mut self, index: usize, source: &PodCertificateProjection, mode: i32) -> Result<Payload> {
-        let Some(credentials) = self.credentials.as_deref_mut() else { return Ok(Payload::new()) };
         let id = (self.volume.to_owned(), index);
-        let Credential { key, chain, .. } = credentials.certificates.get(self.pod, id, source, self.objects).await?;
+        let Credential { key, chain, .. } =
+            self.credentials.certificates.get(self.pod, id, source, self.objects).await?;
         let files = [
             (&source.credential_bundle_path, format!("{key}{chain}")),
             (&source.key_path, key),

@@ -31,8 +31,7 @@ pub(super) struct Request<'a> {
     pub(super) pod: &'a Pod,
     pub(super) downward_values: &'a DownwardValues,
     pub(super) objects: &'a dyn Objects,
-    /// Without it, tokens and certificates are left out.
-    pub(super) credentials: Option<&'a mut Credentials>,
+    pub(super) credentials: &'a mut Credentials,
 }
 
 /// Whether the same PersistentVolume is set up elsewhere on this node.

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// The directory of Pods on this node.
 #[derive(Debug, Clone)]
-pub struct VolumeRoot {
+pub(crate) struct VolumeRoot {
     root: PathBuf,
     /// Set for a running kubelet, whose directories Pods may mount.
     pub(super) node: Option<HostPaths>,
@@ -17,7 +17,7 @@ pub struct VolumeRoot {
 
 impl VolumeRoot {
     /// Opens `--root-dir`, creating it if it is missing. Other users of the node have no access.
-    pub fn open(root_dir: &Path) -> Result<Self> {
+    pub(crate) fn open(root_dir: &Path) -> Result<Self> {
         create_private_dir(root_dir)?;
         // The mount table lists canonical paths.
         let root = root_dir.canonicalize().map_err(|error| Error::io("resolve", root_dir, error))?;
@@ -36,23 +36,23 @@ impl VolumeRoot {
     }
 
     /// The canonical path of `--root-dir`.
-    pub fn root_dir(&self) -> &Path {
+    pub(crate) fn root_dir(&self) -> &Path {
         &self.root
     }
 
     /// The directory of one Pod.
-    pub fn pod_dir(&self, uid: &str) -> PathBuf {
+    pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.root.join("pods").join(uid)
     }
 
     /// The UIDs of the Pods that have a directory.
-    pub fn pods(&self) -> Vec<String> {
+    pub(crate) fn pods(&self) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.root.join("pods")) else { return Vec::new() };
         entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect()
     }
 
     /// Creates the Pod's directories.
-    pub fn make_pod_dirs(&self, uid: &str) -> Result<()> {
+    pub(crate) fn make_pod_dirs(&self, uid: &str) -> Result<()> {
         let pod = self.pod_dir(uid);
         for dir in [pod.clone(), pod.join("volumes"), pod.join("plugins"), pod.join("containers")] {
             create_private_dir(&dir)?;
@@ -79,7 +79,7 @@ impl VolumeRoot {
     }
 
     /// Unmounts everything below a Pod's directory and removes it. The contents of mounts are never deleted.
-    pub fn tear_down(&self, uid: &str) -> Result<()> {
+    pub(crate) fn tear_down(&self, uid: &str) -> Result<()> {
         let dir = self.pod_dir(uid);
         let mut parts = Path::new(uid).components();
         if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) || !dir.exists() {

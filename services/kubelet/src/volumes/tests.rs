@@ -1,3 +1,4 @@
+use super::plugin::{Request, Sharing};
 use super::*;
 use crate::api::Objects;
 use crate::error::{Error, Result};
@@ -11,21 +12,31 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
+/// Sets up the volumes of a Pod in order, without the manager.
+async fn set_up(
+    root: &VolumeRoot,
+    pod: &Pod,
+    downward_values: &DownwardValues,
+    objects: &dyn Objects,
+    credentials: &mut Credentials,
+) -> Result<Volumes> {
+    let plugins = plugins::built_in(root, None, None);
+    let uid = crate::model::view::uid(pod);
+    root.make_pod_dirs(uid)?;
+
+    let mut volumes = Volumes::new();
+    for volume in needs::volumes(pod) {
+        let request = Request { pod, downward_values, objects, credentials };
+        let prepared = operation::prepare(&plugins, volume, request).await?;
+        volumes.insert(volume.name.clone(), prepared.set_up(root, uid, Sharing::Exclusive)?);
+    }
+    Ok(volumes)
+}
+
+#[derive(Default)]
 struct FakeObjects {
     config_maps: Mutex<BTreeMap<String, ConfigMap>>,
     requested_audiences: Mutex<Vec<Option<Vec<String>>>>,
-    /// Blocks token responses until this many requests are in flight.
-    barrier: tokio::sync::Barrier,
-}
-
-impl Default for FakeObjects {
-    fn default() -> Self {
-        Self {
-            config_maps: Mutex::default(),
-            requested_audiences: Mutex::default(),
-            barrier: tokio::sync::Barrier::new(1),
-        }
-    }
 }
 
 impl FakeObjects {
@@ -48,7 +59,6 @@ impl Objects for FakeObjects {
 
     async fn token(&self, _: &str, account: &str, spec: TokenRequestSpec) -> Result<TokenRequest> {
         self.requested_audiences.lock().unwrap().push(spec.audiences);
-        self.barrier.wait().await;
         let status = TokenRequestStatus {
             token: Some(format!("token-of-{account}")),
             expiration_timestamp: Some(Time(Timestamp::now() + SignedDuration::from_hours(1))),
@@ -81,7 +91,7 @@ impl Fixture {
 
     async fn set_up(&mut self, volumes: serde_json::Value) -> Result<Volumes> {
         let root = VolumeRoot::open(self.dir.path()).unwrap();
-        root.set_up(&pod(volumes), &DownwardValues::default(), &self.fake, Some(&mut self.credentials)).await
+        set_up(&root, &pod(volumes), &DownwardValues::default(), &self.fake, &mut self.credentials).await
     }
 }
 
@@ -133,10 +143,14 @@ async fn a_volume_that_no_container_mounts_is_skipped() {
     let fixture = Fixture::new();
     let mut pod = pod(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}]));
     pod.spec.as_mut().unwrap().containers[0].volume_mounts = None;
-    let mounted = VolumeRoot::open(fixture.dir.path())
-        .unwrap()
-        .set_up(&pod, &DownwardValues::default(), &fixture.fake, None)
-        .await;
+    let mounted = set_up(
+        &VolumeRoot::open(fixture.dir.path()).unwrap(),
+        &pod,
+        &DownwardValues::default(),
+        &fixture.fake,
+        &mut Credentials::default(),
+    )
+    .await;
     assert_eq!(mounted.unwrap(), Volumes::new());
 }
 
@@ -171,23 +185,13 @@ async fn tokens_and_fields_are_projected_into_memory() {
 }
 
 #[tokio::test]
-async fn tokens_are_fetched_concurrently_and_once() {
+async fn a_token_is_requested_once_for_each_audience() {
     let mut fixture = Fixture::new();
-    fixture.fake.barrier = tokio::sync::Barrier::new(2);
     let token = |path: &str, audience: &str| serde_json::json!({"serviceAccountToken": {"path": path, "audience": audience, "expirationSeconds": 3607}});
     let volumes = serde_json::json!([
         {"name": "v", "projected": {"sources": [token("a", "one"), token("b", "two")]}},
         {"name": "w", "projected": {"sources": [token("c", "one")]}},
     ]);
-    let (pod, root) = (pod(volumes.clone()), VolumeRoot::open(fixture.dir.path()).unwrap());
-    // Everything except tokens is set up first.
-    let downward_values = DownwardValues::default();
-    let mounted = root.set_up(&pod, &downward_values, &fixture.fake, None).await.unwrap();
-    assert!(fixture.fake.requested_audiences.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
-    let fetch = fixture.credentials.fetch(&pod, &fixture.fake);
-    tokio::time::timeout(std::time::Duration::from_secs(10), fetch)
-        .await
-        .expect("tokens were not requested concurrently");
     let mounted = fixture.set_up(volumes).await.unwrap();
     for (volume, file) in [("v", "a"), ("v", "b"), ("w", "c")] {
         assert_eq!(std::fs::read_to_string(mounted[volume].path.join(file)).unwrap(), "token-of-default");
@@ -244,7 +248,7 @@ async fn a_retry_completes_a_partial_setup() {
     for group in [-1, 4711] {
         pod.spec.as_mut().unwrap().security_context =
             Some(serde_json::from_value(serde_json::json!({"fsGroup": group})).unwrap());
-        let outcome = root.set_up(&pod, &downward_values, &fixture.fake, Some(&mut fixture.credentials)).await;
+        let outcome = set_up(&root, &pod, &downward_values, &fixture.fake, &mut fixture.credentials).await;
         let Ok(mounted) = outcome else { continue };
         for (name, mode) in [("d", 0o2777), ("m", 0o3777)] {
             let meta = std::fs::metadata(&mounted[name].path).unwrap();
@@ -300,7 +304,7 @@ async fn a_tmpfs_is_capped_at_the_pods_memory_limit() {
                 Some(serde_json::from_value(serde_json::json!({"limits": {"memory": memory}})).unwrap());
         }
         let root = VolumeRoot::open(fixture.dir.path()).unwrap();
-        let mounted = root.set_up(&pod, &downward_values, &fixture.fake, Some(&mut fixture.credentials)).await.unwrap();
+        let mounted = set_up(&root, &pod, &downward_values, &fixture.fake, &mut fixture.credentials).await.unwrap();
         let stat = nix::sys::statvfs::statvfs(&mounted["v"].path).unwrap();
         assert_eq!(stat.blocks() * stat.fragment_size(), expected_mib << 20);
         root.tear_down("u").unwrap();

@@ -3,12 +3,11 @@
 use crate::api::Objects;
 use crate::error::Result;
 use crate::model::view::{self, spec};
-use futures::future::join_all;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 /// The audience and `expirationSeconds`.
 type Key = (String, i64);
@@ -47,16 +46,6 @@ impl CachedToken {
 }
 
 impl Tokens {
-    /// Prefetches the tokens for a Pod's volumes concurrently. Errors are reported later, when a volume needs the
-    /// token.
-    pub(super) async fn prefetch(&mut self, pod: &Pod, objects: &dyn Objects) {
-        let now = Timestamp::now();
-        let needed: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
-        let due = needed.into_iter().filter(|key| self.cache.get(key).is_none_or(|cached| cached.needs_renewal(now)));
-        let fetched = join_all(due.map(|key| async move { (request_token(pod, &key, objects, now).await, key) })).await;
-        self.cache.extend(fetched.into_iter().filter_map(|(cached, key)| Some((key, cached.ok()?))));
-    }
-
     /// Returns a token, renewing it if that is due. If renewal fails, the old token is used until it expires.
     pub(super) async fn get(
         &mut self,

@@ -6,23 +6,23 @@ use std::path::PathBuf;
 
 /// A volume that is set up.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mounted {
+pub(crate) struct Mounted {
     /// Its location on the node.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Containers get it read-only, whatever their volumeMount specifies.
-    pub read_only: bool,
+    pub(crate) read_only: bool,
     /// Who owns its contents.
-    pub kind: Kind,
+    pub(crate) kind: Kind,
     /// Set if the Pod reaches it through a PersistentVolumeClaim.
-    pub claim_ref: Option<ClaimRef>,
+    pub(crate) claim_ref: Option<ClaimRef>,
 }
 
 /// The volumes of one Pod, by their name in its spec.
-pub type Volumes = BTreeMap<String, Mounted>;
+pub(crate) type Volumes = BTreeMap<String, Mounted>;
 
 /// Who owns the contents of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The kubelet writes them from API objects, and refreshes them while the Pod runs.
     Projected,
     /// The Pod does; they are deleted with it.
@@ -37,13 +37,13 @@ pub enum Kind {
 
 /// The claim and the PersistentVolume behind a Pod's volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClaimRef {
+pub(crate) struct ClaimRef {
     /// Namespace of the PersistentVolumeClaim.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// Name of the PersistentVolumeClaim.
-    pub claim: String,
+    pub(crate) claim: String,
     /// Name of the PersistentVolume.
-    pub volume: String,
+    pub(crate) volume: String,
     /// A supplemental group for the Pod's containers, from the annotation `pv.beta.kubernetes.io/gid`.
-    pub gid: Option<i64>,
+    pub(crate) gid: Option<i64>,
 }

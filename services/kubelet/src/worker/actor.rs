@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 
 /// Called when the Pod has been completely removed from the node.
-pub type OnTerminated = Arc<dyn Fn() + Send + Sync>;
+pub(crate) type OnTerminated = Arc<dyn Fn() + Send + Sync>;
 
 /// Requests a sync.
 #[derive(Debug, Clone, Copy)]
-pub struct SyncRequest;
+pub(crate) struct SyncRequest;
 
 impl Message for SyncRequest {
     type Result = ();
@@ -30,7 +30,7 @@ impl Message for Outcome {
 }
 
 /// The actor that syncs one Pod.
-pub struct Worker {
+pub(crate) struct Worker {
     host: Arc<Host>,
     desired: watch::Receiver<Desired>,
     syncer: Option<Box<PodSyncer>>,
@@ -43,7 +43,7 @@ pub struct Worker {
 }
 
 /// Starts the worker of a Pod.
-pub fn spawn(
+pub(crate) fn spawn(
     name: &str,
     host: Arc<Host>,
     desired: watch::Receiver<Desired>,

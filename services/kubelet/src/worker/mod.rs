@@ -4,9 +4,8 @@ mod actor;
 mod deadline;
 mod executor;
 mod stop;
-pub mod sync;
+pub(crate) mod sync;
 mod trace;
 mod tracker;
 
-pub use crate::compat::pod_worker::*;
-pub use actor::{OnTerminated, SyncRequest, Worker, spawn};
+pub(crate) use actor::{OnTerminated, SyncRequest, Worker, spawn};

@@ -85,9 +85,7 @@ impl PodSyncer {
         self.tracker.probe_watchers = Watchers::default();
 
         // Devices and claims are released before the status, from which the scheduler learns that they are free.
-        if let Some(devices) = &self.host.config.devices {
-            devices.release(view::uid(pod)).await?;
-        }
+        self.host.devices.release(view::uid(pod)).await?;
         let mut unprepared = Ok(());
         if self.host.has_prepared_claims(pod) {
             unprepared = unprepare_claims(&self.host, pod).instrument(self.tracker.trace.span(pod)).await;
@@ -114,7 +112,7 @@ impl PodSyncer {
 
 /// A failure is also recorded as an event, since it keeps the Pod from finishing.
 async fn unprepare_claims(host: &Host, pod: &Pod) -> Result<()> {
-    let Some(claims) = &host.config.claims else { return Ok(()) };
+    let Some(claims) = &host.claims else { return Ok(()) };
     claims.unprepare(view::uid(pod)).await.inspect_err(|error| {
         let message = format!("Failed to unprepare dynamic resources: {error}");
         host.api.events.pod(pod, None, true, "FailedUnprepareDynamicResources", message);

@@ -9,13 +9,14 @@ use super::tracker::{PodFailure, StatusTracker, SyncContext, read_pod_state};
 use crate::containers::gc;
 use crate::containers::resizer::Resizer;
 use crate::cri::state::PodState;
-use crate::csi::ATTACH_LIMIT;
-use crate::error::Result;
+use crate::desired::Desired;
+use crate::error::{Error, Result};
 use crate::host::Host;
+use crate::model::rejection::{Reason, Rejection};
 use crate::model::view;
 use crate::pod::plan::resize;
 use crate::pod::plan::{self, Plan};
-use crate::probe::{self, Results, Watchers};
+use crate::probe::{self, Results};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
@@ -25,10 +26,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::Instrument as _;
 use trireme_service::backoff::exponential;
-
-pub use crate::compat::pod_worker_sync::*;
-#[doc(hidden)]
-pub use crate::desired::Desired;
 
 /// The lifecycle stage of a Pod on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +37,11 @@ pub(super) enum WorkerState {
 
 /// What the worker should do next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Next {
+pub(crate) struct Next {
     /// Sync again after this time at the latest.
-    pub after: Option<Duration>,
+    pub(crate) after: Option<Duration>,
     /// The Pod has been completely removed from the node.
-    pub finished: bool,
+    pub(crate) finished: bool,
 }
 
 impl Next {
@@ -65,7 +62,7 @@ const INIT_POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(20), Durat
 const INIT_POLL_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Syncs one Pod.
-pub struct PodSyncer {
+pub(crate) struct PodSyncer {
     pub(super) host: Arc<Host>,
     pub(super) desired: watch::Receiver<Desired>,
     pub(super) state: WorkerState,
@@ -78,7 +75,7 @@ pub struct PodSyncer {
 
 impl PodSyncer {
     /// The Pod is new to this process, but may already have containers in the runtime.
-    pub fn new(host: Arc<Host>, desired: watch::Receiver<Desired>) -> Self {
+    pub(crate) fn new(host: Arc<Host>, desired: watch::Receiver<Desired>) -> Self {
         let tracker = StatusTracker::new(host.clone(), &desired.borrow());
         Self {
             executor: Executor::new(host.clone()),
@@ -97,13 +94,8 @@ impl PodSyncer {
         self.tracker.probes.clone()
     }
 
-    /// The probe tasks, for the worker to adjust.
-    pub fn watchers(&mut self) -> &mut Watchers {
-        &mut self.tracker.probe_watchers
-    }
-
     /// Runs one sync.
-    pub async fn sync(&mut self, results: &Results, on_probe: &probe::OutcomeCallback) -> Next {
+    pub(crate) async fn sync(&mut self, results: &Results, on_probe: &probe::OutcomeCallback) -> Next {
         let started = Instant::now();
 
         // The sync works with the probe results and the desired state as they are now.
@@ -229,8 +221,8 @@ impl PodSyncer {
             let executed = self.execute(ctx, plan, state, &mut next).await;
 
             // The node cannot attach another volume. The Pod is rejected, so that its controller can replace it.
-            if matches!(&executed, Err(crate::error::Error::Pod(message)) if message == ATTACH_LIMIT) {
-                self.reject(ctx, "VolumeAttachmentLimitExceeded", ATTACH_LIMIT);
+            if let Err(error @ Error::AttachLimit) = &executed {
+                self.reject(ctx, &Rejection::new(Reason::AttachLimit, error.to_string()));
                 return Ok(Next::IMMEDIATELY);
             }
 
@@ -258,8 +250,8 @@ impl PodSyncer {
         let desired = ctx.desired;
 
         // The manager has not admitted it.
-        if let Some((reason, message)) = &desired.rejected {
-            self.reject(ctx, reason, message);
+        if let Some(rejection) = &desired.rejected {
+            self.reject(ctx, rejection);
             return true;
         }
 
@@ -324,7 +316,7 @@ impl PodSyncer {
     /// Why the Pod must be stopped although its containers could keep running.
     fn failure(&self, desired: &Desired) -> Option<PodFailure> {
         if let Some(eviction) = &desired.evicted {
-            return Some(PodFailure { reason: eviction.reason(), message: eviction.message.clone() });
+            return Some(PodFailure { reason: eviction.reason.as_str(), message: eviction.message.clone() });
         }
         let message = "Pod was active on the node longer than the specified deadline".to_owned();
         let is_expired = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
@@ -336,13 +328,15 @@ impl PodSyncer {
     }
 
     /// Fails a Pod that was not admitted. It never ran here, so it has no container statuses.
-    fn reject(&mut self, ctx: SyncContext<'_>, reason: &str, message: &str) {
+    fn reject(&mut self, ctx: SyncContext<'_>, rejection: &Rejection) {
+        let reason = rejection.reason.to_string();
+        let message = &rejection.message;
         let PodStatus { start_time, qos_class, observed_generation, .. } =
             self.tracker.status(ctx, &PodState::default());
-        self.host.api.events.pod(&ctx.desired.pod, None, true, intern(reason), message.to_owned());
+        self.host.api.events.pod(&ctx.desired.pod, None, true, intern(&reason), message.clone());
         let status = PodStatus {
             phase: Some("Failed".into()),
-            reason: Some(reason.to_owned()),
+            reason: Some(reason),
             message: Some(format!("Pod was rejected: {message}")),
             start_time,
             qos_class,

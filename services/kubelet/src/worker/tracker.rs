@@ -103,12 +103,10 @@ impl StatusTracker {
             now: Timestamp::now(),
         };
         let mut status = status::generate(&inputs);
-        if let Some(health) = &self.host.config.device_health {
-            let pod = &ctx.desired.pod;
-            device_health::report(pod, health.borrow().get(view::uid(pod)), &self.previous, &mut status);
-        }
-        if let Some(eviction) = ctx.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
-            && status.reason.as_deref() == Some(eviction.reason())
+        let pod = &ctx.desired.pod;
+        device_health::report(pod, self.host.device_health.borrow().get(view::uid(pod)), &self.previous, &mut status);
+        if let Some(eviction) = ctx.desired.evicted.as_ref().filter(|eviction| eviction.reason.is_disruption())
+            && status.reason.as_deref() == Some(eviction.reason.as_str())
         {
             conditions::mark_disrupted(&inputs, &mut status, &eviction.message);
         }

@@ -20,9 +20,6 @@ use super::plan::Snapshot;
 /// Selects the DNS Service.
 const DNS_SERVICE: &str = "metadata.namespace=kube-system,metadata.name=kube-dns";
 
-/// A Pod, and its address of each family.
-type AddressedPod = (Arc<Pod>, Vec<IpAddr>);
-
 pub(super) struct Cache {
     client: Client,
     tasks: Tasks,
@@ -32,7 +29,7 @@ pub(super) struct Cache {
 }
 
 struct Peers {
-    pods: Watch<Option<AddressedPod>>,
+    pods: Watch<Option<Arc<Pod>>>,
     namespaces: Watch<Labels>,
     dns: Watch<Vec<IpAddr>>,
 }
@@ -89,10 +86,10 @@ impl Cache {
 
 /// The Pods with an address. A terminating Pod still reports the address that it has released, so among Pods with the
 /// same one, the newest that is not terminating comes last and wins.
-fn by_address(mut pods: Vec<Arc<Entry<Option<AddressedPod>>>>) -> impl Iterator<Item = (IpAddr, Arc<Pod>)> {
+fn by_address(mut pods: Vec<Arc<Entry<Option<Arc<Pod>>>>>) -> impl Iterator<Item = (IpAddr, Arc<Pod>)> {
     pods.sort_by(|a, b| (!a.is_deleting, &a.created).cmp(&(!b.is_deleting, &b.created)));
     let pods = pods.into_iter().filter_map(|entry| entry.parsed.clone());
-    pods.flat_map(|(pod, addresses)| addresses.into_iter().map(move |address| (address, pod.clone())))
+    pods.flat_map(|pod| pod.addresses.clone().into_iter().map(move |address| (address, pod.clone())))
 }
 
 struct Watch<T> {
@@ -196,11 +193,11 @@ impl Parsed for Arc<Policy> {
     }
 }
 
-impl Parsed for Option<AddressedPod> {
+impl Parsed for Option<Arc<Pod>> {
     type Kind = core::Pod;
 
     fn parse(pod: &Value) -> Self {
-        Some((Arc::new(Pod::parse(pod)?), trireme_netpol::pod_ips(pod)))
+        Pod::parse(pod).map(Arc::new)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::trace::SyncTracer;
 
 /// The only writer of the policy table.
 #[derive(Debug)]
-pub struct Enforcer {
+pub(crate) struct Enforcer {
     settings: Settings,
     table: Table,
     tracer: SyncTracer,
@@ -26,7 +26,7 @@ pub struct Enforcer {
 impl Enforcer {
     /// Creates an enforcer, which replaces any existing table.
     #[must_use]
-    pub fn new(settings: Settings, trace_window: Duration) -> Self {
+    pub(crate) fn new(settings: Settings, trace_window: Duration) -> Self {
         let table = Table::new("inet", &settings.name);
         Self { settings, table, tracer: SyncTracer::new(trace_window) }
     }
@@ -36,7 +36,7 @@ impl Enforcer {
     ///
     /// # Errors
     /// nft failed, and the previous rules are still in force.
-    pub async fn enforce(&mut self, cluster: &Snapshot, triggers: &Triggers) -> Result<(), Error> {
+    pub(crate) async fn enforce(&mut self, cluster: &Snapshot, triggers: &Triggers) -> Result<(), Error> {
         let started = Instant::now();
         let plan = plan(cluster, &self.settings.node_name);
         let Settings { name, bridge, .. } = &self.settings;
@@ -66,7 +66,7 @@ impl Enforcer {
     ///
     /// # Errors
     /// nft cannot be run.
-    pub async fn detect_drift(&mut self) -> Result<(), Error> {
+    pub(crate) async fn detect_drift(&mut self) -> Result<(), Error> {
         if self.table.detect_drift().await? {
             tracing::warn!("another process changed the network policy rules; rewriting them");
         }

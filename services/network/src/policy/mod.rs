@@ -14,8 +14,7 @@ mod nft;
 mod plan;
 mod run;
 
-pub use crate::ipv4::policy::*;
-pub use enforcer::Enforcer;
 pub(crate) use enforcer::remove_table;
-pub use plan::Snapshot;
 pub(crate) use run::Controller;
+#[cfg(test)]
+pub(crate) use {enforcer::Enforcer, plan::Snapshot};

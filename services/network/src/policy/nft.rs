@@ -114,7 +114,7 @@ impl<'a> Body<'a> {
         let number = *self.set_numbers.entry(addresses).or_insert(next_number);
         let name = format!("peers-{number}");
         if number == next_number {
-            let elements: Vec<String> = addresses.ip_ranges().map(|(first, last)| range(first, last)).collect();
+            let elements: Vec<String> = addresses.ranges().map(|(first, last)| range(first, last)).collect();
             let definition = format!(
                 "type {}; flags interval; elements = {{ {} }};",
                 family.nft_address_type(),

@@ -12,16 +12,15 @@ const DNS_PORT: u16 = 53;
 
 /// A snapshot of the objects that determine the rules.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// All NetworkPolicies.
-    pub policies: Vec<Arc<Policy>>,
+    pub(crate) policies: Vec<Arc<Policy>>,
     /// The Pods of all nodes, by each of their addresses.
-    pub pods: BTreeMap<IpAddr, Arc<Pod>>,
+    pub(crate) pods: BTreeMap<IpAddr, Arc<Pod>>,
     /// The labels of all namespaces.
-    pub namespaces: Namespaces,
+    pub(crate) namespaces: Namespaces,
     /// The cluster IPs of the DNS Service, if its servers are not Pods.
-    pub dns_service_ips: Vec<IpAddr>,
+    pub(crate) dns_service_ips: Vec<IpAddr>,
 }
 
 /// The part of a snapshot that one IP family sees.
@@ -123,13 +122,13 @@ impl<'a> ResolvedRule<'a> {
         let mut ranges = Vec::new();
         for peer in peers {
             if let Peer::Block(block) = peer {
-                ranges.extend(block.ip_ranges().filter(|(first, _)| view.family.has(*first)));
+                ranges.extend(block.ranges().filter(|(first, _)| view.family.has(*first)));
             } else {
                 let pods = view.pods().filter(|(_, pod)| peer.matches(pod, &view.cluster.namespaces));
                 ranges.extend(pods.map(|(address, _)| (*address, *address)));
             }
         }
-        let addresses = AddressSet::from_ip_ranges(ranges);
+        let addresses = AddressSet::from_ranges(ranges);
         Self { rule, remote: (!addresses.is_empty()).then(|| Remote::Addresses(Arc::new(addresses))) }
     }
 
@@ -160,12 +159,12 @@ impl<'a> ResolvedRule<'a> {
     fn named_egress(&self, port: &Port, view: View<'_>) -> Vec<Grant> {
         let mut groups: BTreeMap<PortRange, Vec<(IpAddr, IpAddr)>> = BTreeMap::new();
         let namespaces = &view.cluster.namespaces;
-        for (address, pod) in view.pods().filter(|(ip, pod)| self.rule.allows_peer_at(pod, Some(**ip), namespaces)) {
+        for (address, pod) in view.pods().filter(|(ip, pod)| self.rule.allows_peer(pod, Some(**ip), namespaces)) {
             if let Some(range) = pod.resolve(port) {
                 groups.entry(range).or_default().push((*address, *address));
             }
         }
-        let grant = |(range, pods)| (Remote::Addresses(Arc::new(AddressSet::from_ip_ranges(pods))), Some(range));
+        let grant = |(range, pods)| (Remote::Addresses(Arc::new(AddressSet::from_ranges(pods))), Some(range));
         groups.into_iter().map(grant).collect()
     }
 
@@ -176,7 +175,7 @@ impl<'a> ResolvedRule<'a> {
             return Vec::new();
         };
         let server = dns_pod();
-        if !self.rule.allows_peer_at(&server, Some(address), &view.cluster.namespaces) {
+        if !self.rule.allows_peer(&server, Some(address), &view.cluster.namespaces) {
             return Vec::new();
         }
         let ports = server.named_ports.iter().map(|(_, port)| *port);
@@ -193,7 +192,7 @@ fn dns_pod() -> Pod {
         name: "coredns".to_owned(),
         node: String::new(),
         labels: Labels::from([("k8s-app".to_owned(), "kube-dns".to_owned())]),
-        address: None,
+        addresses: Vec::new(),
         named_ports: vec![port("dns", Protocol::Udp), port("dns-tcp", Protocol::Tcp)],
     }
 }
@@ -247,7 +246,7 @@ mod tests {
     fn a_named_egress_port_is_resolved_in_each_destination() {
         let rule = json!({"to": [{"podSelector": {"matchLabels": {"app": "b"}}}], "ports": [{"port": "http"}]});
         let grant = |host: u8, port: u16| {
-            let pod = AddressSet::from_ip_ranges([(address(host), address(host))]);
+            let pod = AddressSet::from_ranges([(address(host), address(host))]);
             (Remote::Addresses(Arc::new(pod)), Some(PortRange::single(Protocol::Tcp, port)))
         };
         assert_eq!(egress_of_first_pod(&rule), [grant(2, 8002), grant(3, 8003)]);

@@ -96,7 +96,7 @@ impl Controller {
 }
 
 /// A request to enforce the policies of this state of the cluster.
-pub struct Apply {
+pub(crate) struct Apply {
     cluster: Snapshot,
     triggers: Triggers,
     /// Also check whether another process has changed the table.

@@ -71,7 +71,7 @@ impl Args {
     ///
     /// # Errors
     /// The file can't be read, or is not a KubeProxyConfiguration.
-    pub fn with_config_file(mut self) -> Result<Self, Error> {
+    pub(crate) fn with_config_file(mut self) -> Result<Self, Error> {
         let Some(path) = self.common.config.clone() else { return Ok(self) };
         let invalid = |reason: String| Error::File { path: path.clone(), reason };
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
@@ -97,7 +97,7 @@ impl Args {
         Ok(self)
     }
 
-    /// Released versions start with any value of these fields, so an invalid one is only reported.
+    /// The proxy works without these fields, so an invalid one is only reported.
     fn apply_optional_fields(&mut self, document: &Value, is_ipv6: bool) {
         self.gate_warnings = gates::field_warnings(Component::Proxy, &document["featureGates"]);
         let address = document["metricsBindAddress"].as_str().filter(|text| !text.is_empty());

@@ -14,17 +14,19 @@ mod routing;
 #[cfg(test)]
 mod tests;
 
-pub use crate::ipv4::plan::*;
 pub(crate) use incremental::Plan;
 pub(crate) use nftables::base_commands;
 pub(crate) use options::{NodePortAddresses, RuleOptions};
 use planner::build_routing;
 use routing::Routing;
 
+#[cfg(test)]
 use crate::model::{NodeView, ServicePort};
+#[cfg(test)]
 use crate::ruleset::Ruleset;
 
 /// The contents of the nftables table for these service ports on this node.
+#[cfg(test)]
 pub(crate) fn full_ruleset(ports: &[ServicePort], node: &NodeView, options: &RuleOptions) -> Ruleset {
     let mut table = nftables::service_rules(ports, node, options, |_| true);
     table.elements.extend(nftables::node_rules(node, options).elements);

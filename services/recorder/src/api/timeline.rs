@@ -36,8 +36,7 @@ pub(super) fn watch(latest: &watch::Sender<i64>) -> Result<Response, Status> {
     tasks::detach(async move {
         let announce = async {
             loop {
-                let mut timeline = Timeline::default();
-                timeline.latest = *latest.borrow_and_update();
+                let timeline = Timeline { latest: *latest.borrow_and_update(), ..Timeline::default() };
                 let event = json!({"type": "MODIFIED", "object": typed("Timeline", timeline)});
                 if sender.send(format!("{event}\n").into()).await.is_err() || latest.changed().await.is_err() {
                     return;

@@ -66,8 +66,7 @@ impl Api {
         for subject in BTreeSet::from_iter(&subjects).into_iter().take(MAX_SUBJECTS) {
             visible_since.extend(self.visible_since(caller, subject).await?.map(|since| (subject.clone(), since)));
         }
-        let mut trace = Trace::default();
-        trace.spans = visibility::filter(&spans, &subjects, &visible_since);
+        let mut trace = Trace { spans: visibility::filter(&spans, &subjects, &visible_since), ..Trace::default() };
         if trace.spans.is_empty() {
             return Err(Status::not_found(&GroupResource::new(GROUP, TRACES), id));
         }

@@ -26,7 +26,7 @@ pub(super) fn place(
         let state =
             CycleState::new(&profile, input).map_err(|unschedulable| unschedulable.refusal.unwrap_or_default())?;
         let mut reasons = "there is no other node".to_owned();
-        let feasible = snapshot.iter_nodes().map(AsRef::as_ref).filter(|node| {
+        let feasible = snapshot.nodes().map(AsRef::as_ref).filter(|node| {
             candidates(node) && state.check(node).map_err(|rejection| reasons = rejection.reasons.join(", ")).is_ok()
         });
         let node = match Vec::from_iter(feasible.take(MAX_SCORED))[..] {

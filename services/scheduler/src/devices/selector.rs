@@ -60,11 +60,11 @@ impl Selector {
             Ok(Value::Bool(matches)) => return Ok(matches),
             Ok(other) => format!("CEL result of type {} could not be converted to bool", other.type_of().name()),
             Err(Error::Cost) if max_cost < limit::CALL => return spent.and(Err(Failure::timeout())),
+            Err(error @ Error::NoSuchKey(_)) => format!("{error}{MISSING_KEY_HINT}"),
             Err(error) => error.to_string(),
         };
-        let hint = if error.contains("no such key:") { MISSING_KEY_HINT } else { "" };
         let (pool, name) = (&device.id.pool, &device.id.name);
-        Err(Failure::Error(format!("{origin} on device {pool}/{name}: CEL runtime error: {error}{hint}")))
+        Err(Failure::Error(format!("{origin} on device {pool}/{name}: CEL runtime error: {error}")))
     }
 }
 

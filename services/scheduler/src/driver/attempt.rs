@@ -58,7 +58,7 @@ impl Scheduler {
             // The Pod counts as being on its node from now on, so the next Pod can be scheduled during its binding.
             Ok(Selection { node, reservations }) => {
                 record_attempt("scheduled");
-                self.waits.unblock(&pod, &queued.wakes, start_time);
+                self.waits.unblock(&pod, &queued.triggers, start_time);
 
                 let _entered = span.entered();
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
@@ -79,7 +79,7 @@ impl Scheduler {
                 span.fail(message.clone());
                 tracing::debug!(pod = %pod.key(), "{message}");
 
-                self.waits.block(&pod, &queued.wakes, waits::SCHEDULING, message.clone());
+                self.waits.block(&pod, &queued.triggers, waits::SCHEDULING, message.clone());
                 span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, message, None));
                 self.queue.requeue_after_error(queued, Instant::now());
             }
@@ -101,7 +101,7 @@ impl Scheduler {
 
         // The Pod's trace shows what it waits for.
         let reason = waits::reason_for(unschedulable.plugins.iter().copied());
-        self.waits.block(pod, &queued.wakes, reason, message.clone());
+        self.waits.block(pod, &queued.triggers, reason, message.clone());
 
         // The report tells the user in the Pod's condition and an Event, and evicts the victims if there are any.
         let _entered = span.entered();
@@ -132,7 +132,7 @@ impl Scheduler {
     /// The span `schedule`, a child of the write that first queued the Pod. Also records the time in the queue.
     fn span(&self, queued: &QueuedPod) -> tracing::Span {
         let now = i64::try_from(self.deps.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
-        let (mut parent, mut links) = trigger::parent(&queued.wakes, &queued.reacted, now, self.deps.trace_window);
+        let (mut parent, mut links) = trigger::parent(&queued.triggers, &queued.reacted, now, self.deps.trace_window);
         if let Some(origin) = self.waits.origin(&queued.pod, self.deps.trace_window)
             && let Parent::Remote(trigger) = std::mem::replace(&mut parent, Parent::Remote(origin))
             && trigger != origin
@@ -167,7 +167,7 @@ impl Scheduler {
             // If victims were preempted for this Pod on a node, and that node is feasible now, it wins without scoring.
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
             let node = nominated_node(input, &feasible).unwrap_or_else(|| {
-                let totals = algorithm::total_scores_with_cache(results, profile, input, &feasible);
+                let totals = algorithm::total_scores(results, profile, input, &feasible);
                 feasible[algorithm::select_best(&totals, tie_break.as_mut())]
             });
 
@@ -184,7 +184,7 @@ fn filter<'a>(
     results: &mut NodeResults,
     start: &mut usize,
 ) -> Result<(CycleState<'a>, Vec<&'a NodeInfo>), NoNode> {
-    let nodes = input.snapshot.iter_nodes().len() as i64;
+    let nodes = input.snapshot.nodes().len() as i64;
     let _entered = trireme_telemetry::span("filter").attribute("nodes", nodes).start().entered();
 
     // A plugin can rule out every node before any is checked, and then no preemption helps.

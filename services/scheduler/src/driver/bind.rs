@@ -5,8 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use tracing::Instrument as _;
-use trireme_client::backoff::Backoff;
 use trireme_client::{Client, Error, EventType, Fence, SeriesRecorder, ShardLease, context};
+use trireme_service::backoff::Backoff;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::NODE;
 

@@ -140,7 +140,7 @@ impl Scheduler {
         let Some(info) = self.cache.node(node) else { return };
         if let Some(waiting) = reservations.iter().find(|it| it.permit(&self.cache, info) == Permit::Wait) {
             let message = format!("a claim of the Pod is being provisioned or bound for node {node}");
-            self.waits.block(&queued.pod, &queued.wakes, waits::reason_for([waiting.plugin()]), message);
+            self.waits.block(&queued.pod, &queued.triggers, waits::reason_for([waiting.plugin()]), message);
         }
     }
 
@@ -264,7 +264,7 @@ impl Scheduler {
         }
 
         // The queue returns the Pod's latest version, unless the Pod has been deleted from it meanwhile.
-        let triggers = queued.wakes.clone();
+        let triggers = queued.triggers.clone();
         let Some(pod) = self.queue.requeue_after_error(queued, Instant::now()) else { return };
 
         // The failure is reported in the Pod's trace, in the log, and on the Pod itself.

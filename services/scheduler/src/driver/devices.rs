@@ -8,8 +8,8 @@ use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
-use trireme_client::backoff::Backoff;
 use trireme_client::{Change, Client, Error, Informer, ListParams, Tasks, Triggers, TypedResource};
+use trireme_service::backoff::Backoff;
 
 use super::Scheduler;
 use crate::devices::DeviceEvent;

@@ -281,7 +281,7 @@ impl Scheduler {
         let is_young = queued.since.elapsed() < MAX_SILENT_WAIT;
         if dynamic_resources::is_waiting(&queued.pod, self.cache.devices()) && is_young {
             let message = "a ResourceClaim of the Pod is being created or allocated".to_owned();
-            self.waits.block(&queued.pod, &queued.wakes, waits::DEVICE_CLAIM, message);
+            self.waits.block(&queued.pod, &queued.triggers, waits::DEVICE_CLAIM, message);
             self.queue.postpone(queued, dynamic_resources::NAME, Instant::now());
             return;
         }

@@ -102,7 +102,7 @@ impl<'a> Attempt<'a> {
                 && (constraint.node_taints_policy.as_deref() != Some("Honor")
                     || taints::first_untolerated(node.taints(), pod.tolerations()).is_none())
         };
-        self.0.snapshot.nodes().iter().map(AsRef::as_ref).filter(is_eligible).collect()
+        self.0.snapshot.nodes().map(AsRef::as_ref).filter(is_eligible).collect()
     }
 
     /// The matching Pods on those of `nodes` that are in the domain of `node`.
@@ -163,7 +163,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn placed_pods(self) -> impl Iterator<Item = (&'a NodeInfo, &'a PodInfo)> {
-        self.0.snapshot.nodes().iter().flat_map(|node| node.pods().iter().map(move |pod| (&**node, &**pod)))
+        self.0.snapshot.nodes().flat_map(|node| node.pods().iter().map(move |pod| (&**node, &**pod)))
     }
 
     fn check_affinity(self, node: &NodeInfo) -> Result<(), Rejection> {

@@ -129,7 +129,7 @@ impl Simulation {
                 .for_each(|(pod, _)| node.add_pod(pod.clone()));
             Arc::new(node)
         };
-        let nodes: Vec<_> = self.cache.snapshot().nodes().iter().map(rebuild).collect();
+        let nodes: Vec<_> = self.cache.snapshot().nodes().map(rebuild).collect();
         assert_eq!(nodes.len(), self.nodes.len());
         Snapshot::new(nodes, Arc::new(self.namespaces.clone()))
     }
@@ -169,7 +169,7 @@ fn outcome(
 ) -> Result<Vec<(String, i64)>, String> {
     let state = CycleState::new(profile, input).unwrap();
     let feasible = state.filter_with_cache(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
-    let totals = algorithm::total_scores_with_cache(results, profile, input, &feasible);
+    let totals = algorithm::total_scores(results, profile, input, &feasible);
     Ok(feasible.iter().map(|node| node.name().to_owned()).zip(totals).collect())
 }
 
@@ -195,7 +195,7 @@ fn excluding_victims_equals_removing_them() {
     after_each_change(|sim, context| {
         sim.attempt(|input, rebuilt, _, rng| {
             let state = CycleState::new(&profile, input).unwrap();
-            for node in input.snapshot.nodes().iter().filter(|node| !node.pods().is_empty()) {
+            for node in input.snapshot.nodes().filter(|node| !node.pods().is_empty()) {
                 let victims: Vec<_> = node.pods().iter().filter(|_| rng.random_ratio(2, 3)).cloned().collect();
                 let mut reduced = NodeInfo::clone(node);
                 victims.iter().for_each(|victim| drop(reduced.remove_pod(victim.uid())));

@@ -15,13 +15,13 @@ const REQUIRED_WEIGHT: i64 = 1;
 
 /// The nodes that a Pod requires or prefers.
 #[derive(Debug, Clone, Default)]
-pub struct NodeAffinity {
+pub(crate) struct NodeAffinity {
     /// `nodeSelector`: labels that the node must have.
-    pub labels: LabelMap,
+    pub(crate) labels: LabelMap,
     /// One of these terms must match; `None` where nothing is required.
-    pub required: Option<Vec<NodeTerm>>,
+    pub(crate) required: Option<Vec<NodeTerm>>,
     /// The preferred terms, with their weights.
-    pub preferred: Vec<(i64, NodeTerm)>,
+    pub(crate) preferred: Vec<(i64, NodeTerm)>,
 }
 
 /// A pending Pod's [`NodeAffinity`] as a cache key. Parsed terms cannot be compared, so their source is.
@@ -33,22 +33,22 @@ pub(crate) struct NodeSelection {
 
 /// The Pods that a Pod must or should share a topology domain with, or avoid.
 #[derive(Debug, Clone, Default)]
-pub struct PodAffinity {
+pub(crate) struct PodAffinity {
     /// All of these must match.
-    pub required: Vec<PodTerm>,
+    pub(crate) required: Vec<PodTerm>,
     /// None of these may match.
-    pub required_anti: Vec<PodTerm>,
+    pub(crate) required_anti: Vec<PodTerm>,
     /// Each adds its weight to a matching node's score.
-    pub preferred: Vec<(i64, PodTerm)>,
+    pub(crate) preferred: Vec<(i64, PodTerm)>,
     /// Each subtracts its weight from a matching node's score.
-    pub preferred_anti: Vec<(i64, PodTerm)>,
+    pub(crate) preferred_anti: Vec<(i64, PodTerm)>,
 }
 
 /// A Pod affinity term: a set of Pods and a topology key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PodTerm {
+pub(crate) struct PodTerm {
     /// Nodes with the same value of this label form a topology domain.
-    pub topology_key: String,
+    pub(crate) topology_key: String,
     selector: Selector,
     namespaces: BTreeSet<String>,
     namespace_selector: Selector,
@@ -90,12 +90,12 @@ impl NodeAffinity {
     }
 
     /// Whether it has no required constraints. Preferred terms are ignored.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.required.is_none()
     }
 
     /// Whether the node meets the requirements.
-    pub fn allows(&self, node: &NodeInfo) -> bool {
+    pub(crate) fn allows(&self, node: &NodeInfo) -> bool {
         self.labels.iter().all(|(key, value)| node.label(key) == Some(value))
             && self
                 .required
@@ -104,7 +104,7 @@ impl NodeAffinity {
     }
 
     /// The only nodes that can match, if every term selects by name.
-    pub fn named_nodes(&self) -> Option<BTreeSet<String>> {
+    pub(crate) fn named_nodes(&self) -> Option<BTreeSet<String>> {
         let terms = self.required.as_ref().filter(|terms| !terms.is_empty())?;
         let mut names = BTreeSet::new();
         for term in terms {
@@ -171,16 +171,6 @@ impl PodAffinity {
         }
     }
 
-    /// Whether it has no terms.
-    pub fn is_empty(&self) -> bool {
-        self.required.is_empty() && self.required_anti.is_empty() && !self.has_preferences()
-    }
-
-    /// Whether it has preferred terms.
-    pub fn has_preferences(&self) -> bool {
-        !self.preferred.is_empty() || !self.preferred_anti.is_empty()
-    }
-
     /// The preferred terms, with negative weights for anti-affinity.
     pub(crate) fn preferences(&self) -> impl Iterator<Item = (i64, &PodTerm)> {
         let preferred = self.preferred.iter().map(|(weight, term)| (*weight, term));
@@ -220,7 +210,7 @@ impl PodTerm {
     }
 
     /// Whether the term selects the Pod.
-    pub fn matches(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
+    pub(crate) fn matches(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
         self.selects(pod, snapshot.namespaces())
     }
 
@@ -251,7 +241,7 @@ impl PodTerm {
     }
 
     /// The node's topology domain for this term.
-    pub fn domain<'n>(&self, node: &'n NodeInfo) -> Option<&'n str> {
+    pub(crate) fn domain<'n>(&self, node: &'n NodeInfo) -> Option<&'n str> {
         node.label(&self.topology_key).map(String::as_str)
     }
 }

@@ -1,22 +1,22 @@
 //! The scheduler's model of Pods and nodes, with derived values computed once.
 
-pub mod affinity;
+pub(crate) mod affinity;
 mod devices;
-pub mod node;
-pub mod pod;
-pub mod resources;
+pub(crate) mod node;
+pub(crate) mod pod;
+pub(crate) mod resources;
 mod slim;
 mod storage;
-pub mod taints;
+pub(crate) mod taints;
 mod wire;
 
 pub(crate) use devices::{ClaimReference, ContainerRequests, PodDevices};
-pub use node::NodeInfo;
+pub(crate) use node::NodeInfo;
 pub(crate) use pod::workload_uid;
-pub use pod::{HostPort, PodClaim, PodInfo};
-pub use resources::Resources;
+pub(crate) use pod::{HostPort, PodClaim, PodInfo};
+pub(crate) use resources::Resources;
 pub(crate) use slim::{SlimPod, share_labels, trim_node, trim_replica_set, trim_service};
-pub use storage::Storage;
+pub(crate) use storage::Storage;
 
 use std::collections::BTreeMap;
 
@@ -25,10 +25,10 @@ use trireme_machinery::infallible;
 use trireme_machinery::labels::Selector;
 
 /// Labels of an object.
-pub type LabelMap = BTreeMap<String, String>;
+pub(crate) type LabelMap = BTreeMap<String, String>;
 
 /// A label that holds a node's name.
-pub const HOSTNAME: &str = "kubernetes.io/hostname";
+pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub(crate) fn no_labels() -> &'static LabelMap {
     static NONE: LabelMap = BTreeMap::new();

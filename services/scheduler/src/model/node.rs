@@ -11,15 +11,15 @@ use super::{HostPort, LabelMap, PodInfo, Resources, no_labels};
 
 /// A node with the pods on it.
 #[derive(Debug, Clone)]
-pub struct NodeInfo {
+pub(crate) struct NodeInfo {
     /// The node.
-    pub node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
     /// Its allocatable resources.
-    pub allocatable: Resources,
+    pub(crate) allocatable: Resources,
     /// Its allocatable number of Pods.
-    pub allowed_pods: i64,
+    pub(crate) allowed_pods: i64,
     /// Sizes of the images it has, by name.
-    pub images: Arc<BTreeMap<String, i64>>,
+    pub(crate) images: Arc<BTreeMap<String, i64>>,
     pods: Vec<Arc<PodInfo>>,
     requested: Resources,
     scoring_requested: Resources,
@@ -37,7 +37,7 @@ fn next_generation() -> u64 {
 
 impl NodeInfo {
     /// A node without pods.
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         let status = node.status.as_ref();
         let allocatable = status.and_then(|status| status.allocatable.as_ref());
         let allowed_pods = allocatable
@@ -71,53 +71,53 @@ impl NodeInfo {
     }
 
     /// The name.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.node.metadata.name.as_deref().unwrap_or_default()
     }
 
     /// The labels.
-    pub fn labels(&self) -> &LabelMap {
+    pub(crate) fn labels(&self) -> &LabelMap {
         self.node.metadata.labels.as_ref().unwrap_or(no_labels())
     }
 
     /// One label.
-    pub fn label(&self, key: &str) -> Option<&String> {
+    pub(crate) fn label(&self, key: &str) -> Option<&String> {
         self.labels().get(key)
     }
 
     /// The taints.
-    pub fn taints(&self) -> &[Taint] {
+    pub(crate) fn taints(&self) -> &[Taint] {
         self.node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
     }
 
     /// Whether it is cordoned.
-    pub fn is_unschedulable(&self) -> bool {
+    pub(crate) fn is_unschedulable(&self) -> bool {
         self.node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default()
     }
 
     /// The pods on it.
-    pub fn pods(&self) -> &[Arc<PodInfo>] {
+    pub(crate) fn pods(&self) -> &[Arc<PodInfo>] {
         &self.pods
     }
 
     /// The sum of the Pods' requests.
-    pub fn requested(&self) -> &Resources {
+    pub(crate) fn requested(&self) -> &Resources {
         &self.requested
     }
 
     /// The sum of the Pods' requests for scoring, with defaults for missing requests.
-    pub fn scoring_requested(&self) -> &Resources {
+    pub(crate) fn scoring_requested(&self) -> &Resources {
         &self.scoring_requested
     }
 
     /// Whether one of the host ports is in use.
-    pub fn has_port_conflict(&self, requested: &[HostPort]) -> bool {
+    pub(crate) fn has_port_conflict(&self, requested: &[HostPort]) -> bool {
         !requested.is_empty()
             && self.pods.iter().flat_map(|pod| &pod.ports).any(|used| requested.iter().any(|port| port.conflicts(used)))
     }
 
     /// Adds a Pod.
-    pub fn add_pod(&mut self, pod: Arc<PodInfo>) {
+    pub(crate) fn add_pod(&mut self, pod: Arc<PodInfo>) {
         self.requested.add(&pod.requests);
         self.scoring_requested.add(&pod.scoring_requests);
         self.pods.push(pod);
@@ -125,7 +125,7 @@ impl NodeInfo {
     }
 
     /// Removes a Pod.
-    pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
+    pub(crate) fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         self.remove_pod_where(|pod| pod.uid() == uid)
     }
 

@@ -14,24 +14,24 @@ use super::{LabelMap, PodDevices};
 
 /// A Pod with the derived values that scheduling needs.
 #[derive(Debug, Clone)]
-pub struct PodInfo {
+pub(crate) struct PodInfo {
     /// The Pod. The informer's copy omits the fields from which the derived values are computed, and is empty once the
     /// Pod is bound.
-    pub pod: Arc<Pod>,
+    pub(crate) pod: Arc<Pod>,
     /// Its resource requests.
-    pub requests: Resources,
+    pub(crate) requests: Resources,
     /// Its requests for scoring, with defaults for missing requests.
-    pub scoring_requests: Resources,
+    pub(crate) scoring_requests: Resources,
     /// Its host ports.
-    pub ports: Vec<HostPort>,
+    pub(crate) ports: Vec<HostPort>,
     /// Its node selector and node affinity.
-    pub node_affinity: NodeAffinity,
+    pub(crate) node_affinity: NodeAffinity,
     /// Its inter-Pod affinity and anti-affinity.
-    pub pod_affinity: PodAffinity,
+    pub(crate) pod_affinity: PodAffinity,
     /// The image of each container.
-    pub images: Vec<String>,
+    pub(crate) images: Vec<String>,
     /// The distinct claims of its volumes.
-    pub claims: Vec<PodClaim>,
+    pub(crate) claims: Vec<PodClaim>,
     pub(crate) devices: Option<Box<PodDevices>>,
     summary: Summary,
 }
@@ -56,29 +56,29 @@ struct Summary {
 
 /// A PersistentVolumeClaim that a Pod uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PodClaim {
+pub(crate) struct PodClaim {
     /// Its namespace and name.
-    pub key: ObjectKey,
+    pub(crate) key: ObjectKey,
     /// Whether it is created for this Pod, from the template of an ephemeral volume.
-    pub ephemeral: bool,
+    pub(crate) ephemeral: bool,
 }
 
 /// A host port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostPort {
+pub(crate) struct HostPort {
     /// The address; `0.0.0.0` for all.
-    pub address: String,
+    pub(crate) address: String,
     /// `TCP`, `UDP` or `SCTP`.
-    pub protocol: String,
+    pub(crate) protocol: String,
     /// The number.
-    pub port: i32,
+    pub(crate) port: i32,
 }
 
 // === impl PodInfo ===
 
 impl PodInfo {
     /// Computes the derived values.
-    pub fn new(pod: Arc<Pod>) -> Self {
+    pub(crate) fn new(pod: Arc<Pod>) -> Self {
         static EMPTY_SPEC: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
         let spec = pod.spec.as_ref().unwrap_or(&EMPTY_SPEC);
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -98,7 +98,7 @@ impl PodInfo {
     }
 
     /// Whether one of its volumes uses the claim.
-    pub fn uses_claim(&self, key: &ObjectKey) -> bool {
+    pub(crate) fn uses_claim(&self, key: &ObjectKey) -> bool {
         self.claims.iter().any(|claim| claim.key == *key)
     }
 
@@ -109,7 +109,7 @@ impl PodInfo {
     }
 
     /// Namespace and name.
-    pub fn key(&self) -> ObjectKey {
+    pub(crate) fn key(&self) -> ObjectKey {
         ObjectKey::new(self.namespace(), self.name())
     }
 
@@ -130,22 +130,22 @@ impl PodInfo {
     }
 
     /// The uid.
-    pub fn uid(&self) -> &str {
+    pub(crate) fn uid(&self) -> &str {
         &self.summary.uid
     }
 
     /// The name.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.summary.name
     }
 
     /// The namespace.
-    pub fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         &self.summary.namespace
     }
 
     /// The labels.
-    pub fn labels(&self) -> &LabelMap {
+    pub(crate) fn labels(&self) -> &LabelMap {
         &self.summary.labels
     }
 
@@ -155,32 +155,32 @@ impl PodInfo {
     }
 
     /// The specification, if there is one.
-    pub fn spec(&self) -> Option<&PodSpec> {
+    pub(crate) fn spec(&self) -> Option<&PodSpec> {
         self.pod.spec.as_ref()
     }
 
     /// Its priority.
-    pub fn priority(&self) -> i32 {
+    pub(crate) fn priority(&self) -> i32 {
         self.summary.priority
     }
 
     /// The node that it is bound to; empty if none.
-    pub fn node_name(&self) -> &str {
+    pub(crate) fn node_name(&self) -> &str {
         &self.summary.node_name
     }
 
     /// The node on which it is preempting other Pods; empty if none.
-    pub fn nominated_node(&self) -> &str {
+    pub(crate) fn nominated_node(&self) -> &str {
         self.pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref()).unwrap_or_default()
     }
 
     /// Its tolerations.
-    pub fn tolerations(&self) -> &[Toleration] {
+    pub(crate) fn tolerations(&self) -> &[Toleration] {
         self.spec().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default()
     }
 
     /// Whether it has a deletion timestamp.
-    pub fn is_terminating(&self) -> bool {
+    pub(crate) fn is_terminating(&self) -> bool {
         self.summary.is_terminating
     }
 
@@ -190,12 +190,12 @@ impl PodInfo {
     }
 
     /// Whether it has scheduling gates.
-    pub fn is_gated(&self) -> bool {
+    pub(crate) fn is_gated(&self) -> bool {
         self.spec().and_then(|spec| spec.scheduling_gates.as_ref()).is_some_and(|gates| !gates.is_empty())
     }
 
     /// When it started or, failing that, was created.
-    pub fn start_time(&self) -> Option<Timestamp> {
+    pub(crate) fn start_time(&self) -> Option<Timestamp> {
         self.summary.start_time
     }
 
@@ -229,7 +229,7 @@ impl PodInfo {
     }
 
     /// Whether its preemption policy lets it evict other Pods.
-    pub fn may_preempt(&self) -> bool {
+    pub(crate) fn may_preempt(&self) -> bool {
         self.spec().and_then(|spec| spec.preemption_policy.as_deref()) != Some("Never")
     }
 }
@@ -312,7 +312,7 @@ fn images(spec: &PodSpec) -> Vec<String> {
 
 impl HostPort {
     /// Whether the two cannot be used on the same node.
-    pub fn conflicts(&self, other: &Self) -> bool {
+    pub(crate) fn conflicts(&self, other: &Self) -> bool {
         const WILDCARD: &str = "0.0.0.0";
         self.port == other.port
             && self.protocol == other.protocol

@@ -15,22 +15,22 @@ type ResourceList = BTreeMap<String, Quantity>;
 
 /// Amounts of resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Resources {
+pub(crate) struct Resources {
     /// Thousandths of a CPU.
-    pub milli_cpu: i64,
+    pub(crate) milli_cpu: i64,
     /// Bytes of memory.
-    pub memory: i64,
+    pub(crate) memory: i64,
     /// Bytes of local storage.
-    pub ephemeral_storage: i64,
+    pub(crate) ephemeral_storage: i64,
     /// Scalar resources: extended resources and huge pages.
-    pub scalars: BTreeMap<String, i64>,
+    pub(crate) scalars: BTreeMap<String, i64>,
 }
 
 // === impl Resources ===
 
 impl Resources {
     /// Parses a resource list. `pods` is left out, since it is counted separately.
-    pub fn of(list: Option<&ResourceList>) -> Self {
+    pub(crate) fn of(list: Option<&ResourceList>) -> Self {
         let mut resources = Self::default();
         for (name, text) in list.into_iter().flatten() {
             let Ok(amount) = quantity::Quantity::parse(&text.0) else { continue };
@@ -47,28 +47,23 @@ impl Resources {
         resources
     }
 
-    /// Whether all amounts are zero.
-    pub fn is_zero(&self) -> bool {
-        self.milli_cpu == 0 && self.memory == 0 && self.ephemeral_storage == 0 && self.scalars.values().all(|n| *n == 0)
-    }
-
     /// The amount of one scalar.
-    pub fn scalar(&self, name: &str) -> i64 {
+    pub(crate) fn scalar(&self, name: &str) -> i64 {
         self.scalars.get(name).copied().unwrap_or_default()
     }
 
     /// Adds other amounts.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.combine(other, i64::saturating_add);
     }
 
     /// Subtracts other amounts.
-    pub fn sub(&mut self, other: &Self) {
+    pub(crate) fn sub(&mut self, other: &Self) {
         self.combine(other, i64::saturating_sub);
     }
 
     /// Takes the maximum of each amount.
-    pub fn raise_to(&mut self, other: &Self) {
+    pub(crate) fn raise_to(&mut self, other: &Self) {
         self.combine(other, i64::max);
     }
 
@@ -84,12 +79,12 @@ impl Resources {
 }
 
 /// A Pod's effective requests.
-pub fn requests(spec: &PodSpec) -> Resources {
+pub(crate) fn requests(spec: &PodSpec) -> Resources {
     effective_requests(spec, |container| Resources::of(container_requests(container)))
 }
 
 /// A Pod's requests for scoring, with defaults for containers without CPU or memory requests.
-pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
+pub(crate) fn requests_for_scoring(spec: &PodSpec) -> Resources {
     effective_requests(spec, |container| {
         let list = container_requests(container);
         let mut resources = Resources::of(list);

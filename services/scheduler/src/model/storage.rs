@@ -12,7 +12,7 @@ use crate::hints::StorageEvent;
 
 /// The storage objects of the cluster, including the changes that the scheduler is about to write.
 #[derive(Debug, Clone, Default)]
-pub struct Storage {
+pub(crate) struct Storage {
     pub(crate) claims: AssumeCache<PersistentVolumeClaim>,
     pub(crate) volumes: AssumeCache<PersistentVolume>,
     pub(crate) classes: AssumeCache<StorageClass>,
@@ -25,7 +25,7 @@ pub struct Storage {
 
 impl Storage {
     /// Records a change that an informer has seen.
-    pub fn apply(&mut self, event: &StorageEvent) {
+    pub(crate) fn apply(&mut self, event: &StorageEvent) {
         match event {
             StorageEvent::Claim(change) => self.claims.apply(change),
             StorageEvent::Volume(change) => self.volumes.apply(change),

@@ -25,11 +25,11 @@ use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::PodInfo;
 
 /// The enabled plugins.
-pub struct Profile {
+pub(crate) struct Profile {
     /// A node must pass all of these.
-    pub filters: Vec<Box<dyn Filter>>,
+    pub(crate) filters: Vec<Box<dyn Filter>>,
     /// The node with the highest weighted sum of these is chosen.
-    pub scores: Vec<(i64, Box<dyn Score>)>,
+    pub(crate) scores: Vec<(i64, Box<dyn Score>)>,
 }
 
 impl std::fmt::Debug for Profile {
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Profile {
 impl Profile {
     /// The queueing hint: whether the event may make a Pod that these plugins rejected schedulable. If no plugin
     /// rejected it, the cluster had no nodes.
-    pub fn queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
+    pub(crate) fn queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
         if plugins.is_empty() {
             return event.is_new_node();
         }
@@ -50,7 +50,12 @@ impl Profile {
     }
 
     /// Like [`Self::queueing_hint`], for a change of a storage object.
-    pub fn storage_queueing_hint(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &StorageEvent) -> bool {
+    pub(crate) fn storage_queueing_hint(
+        &self,
+        plugins: &BTreeSet<&'static str>,
+        pod: &PodInfo,
+        event: &StorageEvent,
+    ) -> bool {
         self.filters.iter().any(|filter| plugins.contains(filter.name()) && filter.storage_helps(pod, event))
     }
 }
@@ -119,7 +124,7 @@ mod testing {
     /// A filter's result for each node.
     pub(crate) fn run_filter(filter: &dyn Filter, pod: &PodInfo, snapshot: &Snapshot) -> Vec<Result<(), Rejection>> {
         let replicas = Selector::everything();
-        let nodes = snapshot.nodes().iter();
+        let nodes = snapshot.nodes();
         match filter.prepare(SchedulingInput { pod, snapshot, replicas: &replicas }) {
             Prepared::Skip => nodes.map(|_| Ok(())).collect(),
             Prepared::Check(check) | Prepared::Only(_, check) => nodes.map(|node| check.check(node)).collect(),
@@ -134,7 +139,7 @@ mod testing {
         snapshot: &Snapshot,
         replicas: &Selector,
     ) -> Option<Vec<i64>> {
-        let nodes: Vec<&NodeInfo> = snapshot.nodes().iter().map(Arc::as_ref).collect();
+        let nodes: Vec<&NodeInfo> = snapshot.nodes().map(Arc::as_ref).collect();
         let scorer = score.prepare(SchedulingInput { pod, snapshot, replicas }, &nodes)?;
         let mut scores: Vec<i64> = nodes.iter().map(|node| scorer.rate(node)).collect();
         scorer.normalize(&nodes, &mut scores);

@@ -63,7 +63,7 @@ impl Score for TaintToleration {
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         let covers_soft_taints = |toleration: &&Toleration| {
-            toleration.effect.as_deref().is_none_or(|effect| effect.is_empty() || effect == taints::SOFT)
+            toleration.effect.as_deref().is_none_or(|effect| effect.is_empty() || effect == taints::PREFER_NO_SCHEDULE)
         };
         Some(Box::new(TaintScorer(input.pod.tolerations().iter().filter(covers_soft_taints).collect())))
     }
@@ -71,7 +71,7 @@ impl Score for TaintToleration {
 
 impl Scorer for TaintScorer<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        let soft = node.taints().iter().filter(|taint| taint.effect == taints::SOFT);
+        let soft = node.taints().iter().filter(|taint| taint.effect == taints::PREFER_NO_SCHEDULE);
         soft.filter(|taint| !taints::tolerated(taint, self.0.iter().copied())).count() as i64
     }
 

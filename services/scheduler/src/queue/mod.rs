@@ -13,12 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trireme_client::backoff::exponential;
 use trireme_client::{Triggers, trigger::HandledIntents};
+use trireme_service::backoff::exponential;
 
 use crate::model::PodInfo;
-
-pub use crate::compat::queue::*;
 
 /// Pods whose backoff ends within the same window are ordered by priority.
 const BACKOFF_WINDOW: Duration = Duration::from_secs(1);
@@ -31,17 +29,17 @@ const MAX_PARKED_TIME: Duration = Duration::from_secs(300);
 
 /// A queued Pod.
 #[derive(Debug, Clone)]
-pub struct QueuedPod {
+pub(crate) struct QueuedPod {
     /// Its latest version.
-    pub pod: Arc<PodInfo>,
+    pub(crate) pod: Arc<PodInfo>,
     /// The number of scheduling attempts.
-    pub attempts: u32,
+    pub(crate) attempts: u32,
     /// When it was first queued.
-    pub since: Instant,
+    pub(crate) since: Instant,
     /// Its triggers: the trace contexts of the events that queued it.
-    pub wakes: Triggers,
+    pub(crate) triggers: Triggers,
     /// The handled intents: those that earlier attempts have already been traced under.
-    pub reacted: HandledIntents,
+    pub(crate) reacted: HandledIntents,
     /// The plugins that rejected it in the last attempt.
     plugins: BTreeSet<&'static str>,
     /// Consecutive failed attempts, which determine the backoff.
@@ -81,7 +79,7 @@ struct Entry {
 
 /// The Pods that wait for a node.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     entries: HashMap<String, Entry>,
     active: BTreeMap<ActiveKey, String>,
     /// Ordered by the end of their backoff.
@@ -100,12 +98,12 @@ pub struct Queue {
 
 impl QueuedPod {
     /// A newly queued Pod.
-    pub fn new(pod: Arc<PodInfo>, triggers: Triggers, now: Instant) -> Self {
+    pub(crate) fn new(pod: Arc<PodInfo>, triggers: Triggers, now: Instant) -> Self {
         Self {
             pod,
             attempts: 0,
             since: now,
-            wakes: triggers,
+            triggers,
             reacted: HandledIntents::default(),
             plugins: BTreeSet::new(),
             failures: 0,
@@ -131,7 +129,7 @@ impl QueuedPod {
 impl Queue {
     /// Adds or updates an unbound Pod. `should_requeue` is the queueing hint: it decides, from the plugins that
     /// rejected the Pod, whether an update requeues it.
-    pub fn set(
+    pub(crate) fn set(
         &mut self,
         pod: Arc<PodInfo>,
         triggers: Triggers,
@@ -151,17 +149,17 @@ impl Queue {
         let new = entry.queued.pod.clone();
         match entry.location {
             Location::Gated => {
-                entry.queued.wakes = triggers;
+                entry.queued.triggers = triggers;
                 entry.queued.queued_at = now;
                 self.enqueue(entry.queued);
             }
             Location::Parked(_) if should_requeue(&entry.queued.plugins, &old, &new) => {
-                entry.queued.wakes.merge(triggers);
+                entry.queued.triggers.merge(triggers);
                 self.requeue(entry.queued, now);
             }
             location => {
                 if matches!(location, Location::Active(_)) {
-                    entry.queued.wakes.merge(triggers);
+                    entry.queued.triggers.merge(triggers);
                 }
                 self.insert(entry.queued, location);
             }
@@ -169,14 +167,14 @@ impl Queue {
     }
 
     /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
-    pub fn update_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
+    pub(crate) fn update_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
         let Some(state) = self.in_flight.get_mut(pod.uid()) else { return false };
         *state = InFlight::Changed(pod.clone());
         true
     }
 
     /// Removes a Pod that was deleted or bound, or is terminating. If it is in flight, it will not be requeued.
-    pub fn remove(&mut self, uid: &str) {
+    pub(crate) fn remove(&mut self, uid: &str) {
         self.take(uid);
         if let Some(state) = self.in_flight.get_mut(uid) {
             *state = InFlight::Removed;
@@ -185,7 +183,7 @@ impl Queue {
 
     /// Takes the next Pod. The caller must follow up with [`Queue::add_unschedulable`], [`Queue::requeue_after_error`]
     /// or [`Queue::done`].
-    pub fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
+    pub(crate) fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
         self.flush_due(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();
         let mut queued = self.take(&uid)?.queued;
@@ -196,7 +194,7 @@ impl Queue {
     }
 
     /// Parks an unschedulable Pod until the queueing hint of one of the plugins that rejected it matches an event.
-    pub fn add_unschedulable(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
+    pub(crate) fn add_unschedulable(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
         let Some(mut queued) = self.finish_attempt(queued) else { return };
         queued.failures += 1;
         queued.plugins = plugins;
@@ -218,7 +216,7 @@ impl Queue {
     }
 
     /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
-    pub fn requeue_after_error(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
+    pub(crate) fn requeue_after_error(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
         let mut queued = self.finish_attempt(queued)?;
         queued.failures += 1;
         queued.plugins.clear();
@@ -229,13 +227,13 @@ impl Queue {
     }
 
     /// Finishes a popped Pod without requeueing it.
-    pub fn done(&mut self, uid: &str) {
+    pub(crate) fn done(&mut self, uid: &str) {
         self.in_flight.remove(uid);
     }
 
     /// Requeues the unschedulable Pods that an event may make schedulable, according to the queueing hint
     /// `should_requeue`.
-    pub fn requeue_on_event(
+    pub(crate) fn requeue_on_event(
         &mut self,
         triggers: &Triggers,
         now: Instant,
@@ -247,14 +245,14 @@ impl Queue {
         uids.extend(self.matching(&self.errored, |queued| !queued.plugins.is_empty() && matches_hint(queued)));
         for uid in uids {
             if let Some(mut entry) = self.take(&uid) {
-                entry.queued.wakes.merge(triggers.clone());
+                entry.queued.triggers.merge(triggers.clone());
                 self.requeue(entry.queued, now);
             }
         }
     }
 
     /// Retries the matching parked Pods when their backoff ends, and not earlier.
-    pub fn retry_after_backoff(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
+    pub(crate) fn retry_after_backoff(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
         for uid in self.matching(&self.parked, |queued| predicate(&queued.pod)) {
             if let Some(entry) = self.take(&uid) {
                 let key = self.time_key(&entry.queued, now);
@@ -275,19 +273,19 @@ impl Queue {
     }
 
     /// Whether [`Queue::pop`] would return a Pod now.
-    pub fn has_next(&self, now: Instant) -> bool {
+    pub(crate) fn has_next(&self, now: Instant) -> bool {
         !self.active.is_empty() || !self.backoff.is_empty() || self.next_due().is_some_and(|due| due <= now)
     }
 
     /// When the next backoff or parking timeout ends.
-    pub fn next_due(&self) -> Option<Instant> {
+    pub(crate) fn next_due(&self) -> Option<Instant> {
         let first = |pods: &BTreeMap<TimeKey, String>| pods.keys().next().map(|(time, ..)| *time);
         let flush = first(&self.parked).map(|since| since + MAX_PARKED_TIME);
         [first(&self.backoff), first(&self.errored), flush].into_iter().flatten().min()
     }
 
     /// The number of active, backing-off, parked and gated Pods.
-    pub fn counts(&self) -> [usize; 4] {
+    pub(crate) fn counts(&self) -> [usize; 4] {
         let [active, backoff, parked] = [self.active.len(), self.backoff.len() + self.errored.len(), self.parked.len()];
         [active, backoff, parked, self.entries.len() - active - backoff - parked]
     }
@@ -329,8 +327,8 @@ impl Queue {
             Some(InFlight::Changed(newer)) => queued.pod = newer,
             Some(InFlight::Unchanged) | None => {}
         }
-        queued.reacted.record(&queued.wakes);
-        queued.wakes = Triggers::default();
+        queued.reacted.record(&queued.triggers);
+        queued.triggers = Triggers::default();
         Some(queued)
     }
 

@@ -1,7 +1,7 @@
 //! The nodes and their Pods. Every change goes through here, so that the indexes and counts stay consistent with them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use super::Namespaces;
 use super::counts::{Counters, DomainCounts, PodQuery};
@@ -15,10 +15,8 @@ pub(super) struct Cluster {
     /// A node's position here is its *slot*, which indexes all per-node tables.
     nodes: Vec<Arc<NodeInfo>>,
     slots: HashMap<String, usize>,
-    /// The slots in the order in which nodes are listed: by name, unless [`Self::list_by_slot`] was called.
+    /// The slots in the order in which nodes are listed, which is by name.
     order: Vec<usize>,
-    /// The nodes in that order. Built on demand, and cleared before any node changes.
-    listed: OnceLock<Vec<Arc<NodeInfo>>>,
     /// The number of nodes that have each image.
     images: BTreeMap<String, usize>,
     pub(super) pods: PodIndex,
@@ -27,17 +25,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn nodes(&self) -> &[Arc<NodeInfo>] {
-        self.listed.get_or_init(|| self.iter_nodes().cloned().collect())
-    }
-
-    pub(super) fn iter_nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
+    pub(super) fn nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
         self.order.iter().map(|slot| &self.nodes[*slot])
     }
 
     /// Lists the nodes in the order in which they were added.
+    #[cfg(test)]
     pub(super) fn list_by_slot(&mut self) {
-        self.listed.take();
         self.order.sort_unstable();
     }
 
@@ -72,7 +66,6 @@ impl Cluster {
     }
 
     pub(super) fn set_node(&mut self, mut node: NodeInfo, namespaces: &Namespaces) {
-        self.listed.take();
         node.slot = *self.slots.entry(node.name().to_owned()).or_insert(self.nodes.len());
         let node = Arc::new(node);
         let Some(existing) = self.nodes.get_mut(node.slot) else {
@@ -101,7 +94,6 @@ impl Cluster {
     pub(super) fn remove_node(&mut self, name: &str, namespaces: &Namespaces) -> Option<Arc<NodeInfo>> {
         let slot = self.slots.remove(name)?;
         let removed = self.nodes.swap_remove(slot);
-        self.listed.take();
         self.order.retain(|other| *other != slot);
         if let Some(moved) = self.order.iter_mut().find(|other| **other == self.nodes.len()) {
             *moved = slot;
@@ -122,7 +114,6 @@ impl Cluster {
 
     pub(super) fn add_pod(&mut self, node: &str, pod: &Arc<PodInfo>, namespaces: &Namespaces) -> bool {
         let Some(&slot) = self.slots.get(node) else { return false };
-        self.listed.take();
         Arc::make_mut(&mut self.nodes[slot]).add_pod(pod.clone());
         self.index((slot, pod), namespaces);
         true
@@ -130,7 +121,6 @@ impl Cluster {
 
     pub(super) fn remove_pod(&mut self, node: &str, pod: &Arc<PodInfo>, namespaces: &Namespaces) -> bool {
         let Some(&slot) = self.slots.get(node) else { return false };
-        self.listed.take();
         if Arc::make_mut(&mut self.nodes[slot]).remove_pod_where(|other| Arc::ptr_eq(other, pod)).is_some() {
             self.unindex((slot, pod), namespaces);
         }

@@ -16,7 +16,7 @@ use trireme_client::ObjectKey;
 
 use crate::devices::Devices;
 use crate::model::affinity::ExistingPodTerm;
-use crate::model::{LabelMap, NodeInfo, PodInfo, Storage, no_labels};
+use crate::model::{LabelMap, NodeInfo, PodInfo, Storage};
 use cluster::Cluster;
 
 pub(crate) use counts::{DomainCounts, PodQuery};
@@ -27,7 +27,7 @@ pub(crate) type Namespaces = BTreeMap<String, LabelMap>;
 
 /// An immutable view of the cluster. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     cluster: Arc<Cluster>,
     namespaces: Arc<Namespaces>,
     storage: Arc<Storage>,
@@ -36,22 +36,17 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Creates a snapshot of these nodes and namespace labels.
-    pub fn new(nodes: Vec<Arc<NodeInfo>>, namespaces: Arc<BTreeMap<String, LabelMap>>) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(nodes: Vec<Arc<NodeInfo>>, namespaces: Arc<BTreeMap<String, LabelMap>>) -> Self {
         let mut snapshot = Self { namespaces, ..Self::default() };
         nodes.into_iter().for_each(|node| snapshot.set_node(Arc::unwrap_or_clone(node)));
         Arc::make_mut(&mut snapshot.cluster).list_by_slot();
         snapshot
     }
 
-    /// The same cluster with these storage objects.
-    #[must_use]
-    pub fn with_storage(self, storage: Arc<Storage>) -> Self {
-        Self { storage, ..self }
-    }
-
     /// A copy with one node replaced. This copies the indexes of all Pods.
     #[must_use]
-    pub fn with_node(&self, node: NodeInfo) -> Self {
+    pub(crate) fn with_node(&self, node: NodeInfo) -> Self {
         let mut snapshot = self.clone();
         if self.node(node.name()).is_some() {
             snapshot.set_node(node);
@@ -60,7 +55,7 @@ impl Snapshot {
     }
 
     /// The storage objects.
-    pub fn storage(&self) -> &Storage {
+    pub(crate) fn storage(&self) -> &Storage {
         &self.storage
     }
 
@@ -68,24 +63,14 @@ impl Snapshot {
         &self.devices
     }
 
-    /// The nodes: sorted by name if the snapshot is the cache's, else in the order given to [`Self::new`].
-    pub fn nodes(&self) -> &[Arc<NodeInfo>] {
+    /// The nodes, sorted by name.
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
         self.cluster.nodes()
     }
 
-    /// Like [`Self::nodes`], without building the list.
-    pub(crate) fn iter_nodes(&self) -> impl ExactSizeIterator<Item = &Arc<NodeInfo>> + Clone {
-        self.cluster.iter_nodes()
-    }
-
     /// The node with this name.
-    pub fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
+    pub(crate) fn node(&self, name: &str) -> Option<&Arc<NodeInfo>> {
         self.cluster.node(name)
-    }
-
-    /// The labels of a namespace; empty if it is unknown.
-    pub fn namespace_labels(&self, name: &str) -> &LabelMap {
-        self.namespaces.get(name).unwrap_or(no_labels())
     }
 
     pub(crate) fn namespaces(&self) -> &Namespaces {
@@ -116,7 +101,7 @@ impl Snapshot {
     /// The Pod's images, each with the fraction of nodes that have it; empty if no node has any of them.
     pub(crate) fn image_spread(&self, pod: &PodInfo) -> Vec<(String, f64)> {
         let with_fraction = |name: String| {
-            let fraction = self.cluster.nodes_with_image(&name) as f64 / self.iter_nodes().len().max(1) as f64;
+            let fraction = self.cluster.nodes_with_image(&name) as f64 / self.nodes().len().max(1) as f64;
             (name, fraction)
         };
         let spread: Vec<_> = pod.tagged_images().map(with_fraction).collect();

@@ -12,8 +12,7 @@ impl Actors for Api {
         let query = Query::parse(&request.get_ref().query);
         let replica =
             serde_json::to_vec(&query.execute().await).map_err(|error| Status::internal(error.to_string()))?;
-        let mut response = QueryResponse::default();
-        response.replica = replica.into();
+        let response = QueryResponse { replica: replica.into() };
         Ok(Response::new(response))
     }
 }

@@ -31,15 +31,15 @@ const MAX_MESSAGE_BYTES: usize = 16 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// The size of all versions, in bytes, at which writes are rejected.
-    pub quota: usize,
+    pub(crate) quota: usize,
     /// The interval between progress notifications on idle watches that requested them.
-    pub progress_interval: std::time::Duration,
+    pub(crate) progress_interval: std::time::Duration,
     /// The approximate election timeout.
-    pub election_timeout: std::time::Duration,
+    pub(crate) election_timeout: std::time::Duration,
     /// The minimum TTL of a lease, in seconds.
-    pub min_ttl: i64,
+    pub(crate) min_ttl: i64,
     /// Cancelled when the store shuts down.
-    pub shutdown: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
 }
 
 /// A handle to all services of the client port.

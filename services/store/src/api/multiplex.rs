@@ -49,8 +49,7 @@ impl Api {
         };
 
         // Outcomes are sent as they become ready, so the ID tells the client which call this one belongs to.
-        let mut outcome = Outcome::default();
-        outcome.id = id;
+        let mut outcome = Outcome { id, ..Outcome::default() };
         match result {
             Ok(response) => outcome.response = Some(response),
             Err(status) => {

@@ -40,21 +40,21 @@ type Key = Arc<[u8]>;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Version {
     /// The key.
-    pub key: Key,
+    pub(crate) key: Key,
     /// The revision of its transaction.
-    pub main: i64,
+    pub(crate) main: i64,
     /// Its index within the transaction.
-    pub sub_revision: i64,
+    pub(crate) sub_revision: i64,
     /// The revision that created the key.
-    pub create_revision: i64,
+    pub(crate) create_revision: i64,
     /// The number of writes since the key was created; 0 marks a deletion.
-    pub version: i64,
+    pub(crate) version: i64,
     /// The value. The log and the snapshots hold it uncompressed.
-    pub value: Packed,
+    pub(crate) value: Packed,
     /// The attached lease, or 0.
-    pub lease: i64,
+    pub(crate) lease: i64,
     /// The cause of the write.
-    pub cause: Option<PackedCause>,
+    pub(crate) cause: Option<PackedCause>,
 }
 
 impl Version {
@@ -86,9 +86,9 @@ impl Version {
 #[derive(Debug, Clone)]
 pub(crate) struct Change {
     /// The new version.
-    pub version: Arc<Version>,
+    pub(crate) version: Arc<Version>,
     /// The key's version before the transaction.
-    pub previous: Option<Arc<Version>>,
+    pub(crate) previous: Option<Arc<Version>>,
 }
 
 impl Change {
@@ -107,11 +107,11 @@ impl Change {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Lease {
     /// The TTL in seconds.
-    pub ttl: i64,
+    pub(crate) ttl: i64,
     /// The Raft index of the grant, which distinguishes it from an earlier lease with the same ID.
-    pub grant_index: u64,
+    pub(crate) grant_index: u64,
     /// The attached keys.
-    pub keys: OrdSet<Key>,
+    pub(crate) keys: OrdSet<Key>,
 }
 
 type VersionKey = (Key, i64, i64);
@@ -120,15 +120,15 @@ type VersionKey = (Key, i64, i64);
 #[derive(Debug, Clone)]
 pub(crate) struct State {
     /// The latest revision.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// The oldest readable revision; -1 before the first compaction.
-    pub compact_revision: i64,
+    pub(crate) compact_revision: i64,
     /// Identifies this history. Revisions of different incarnations are not comparable.
-    pub incarnation: Arc<str>,
+    pub(crate) incarnation: Arc<str>,
     /// Granted leases.
-    pub leases: OrdMap<i64, Lease>,
+    pub(crate) leases: OrdMap<i64, Lease>,
     /// Raised alarms: member and kind.
-    pub alarms: OrdSet<(u64, i32)>,
+    pub(crate) alarms: OrdSet<(u64, i32)>,
     live: OrdMap<Key, Arc<Version>>,
     history: OrdMap<VersionKey, Arc<Version>>,
     /// The changes of each revision, in order.

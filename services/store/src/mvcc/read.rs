@@ -15,9 +15,9 @@ use crate::error::{Error, Result};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The first key.
-    pub key: Bytes,
+    pub(crate) key: Bytes,
     /// The end of the range.
-    pub end: End,
+    pub(crate) end: End,
 }
 
 /// The end of a range.
@@ -67,7 +67,7 @@ impl Bounds {
 }
 
 /// The options of a range request, other than its bounds and revision.
-pub(crate) struct RangeQuery<'a>(pub &'a RangeRequest);
+pub(crate) struct RangeQuery<'a>(pub(crate) &'a RangeRequest);
 
 impl RangeQuery<'_> {
     /// Whether the requested order is unspecified or the storage order.

@@ -65,7 +65,7 @@ fn a_rejected_transaction_changes_nothing() {
     let ops = [Request::RequestPut(put("a", "1")), Request::RequestRange(future)];
     let success = ops.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
     let result = state.txn(&TxnRequest { success, ..Default::default() });
-    assert_eq!(result.err(), Some(crate::Error::FutureRevision));
+    assert_eq!(result.err(), Some(crate::error::Error::FutureRevision));
     assert_eq!((state.revision, state.key_count(), state.version_count()), (1, 0, 0));
 }
 

@@ -15,11 +15,11 @@ const QUEUE_CAPACITY: usize = 8192;
 #[derive(Debug)]
 pub(crate) struct Committed {
     /// Its log index.
-    pub index: u64,
+    pub(crate) index: u64,
     /// Its term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The result of applying it.
-    pub outcome: Result<pb::Reply>,
+    pub(crate) outcome: Result<pb::Reply>,
 }
 
 /// Where a command's result is sent.

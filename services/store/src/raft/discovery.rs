@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
-use tonic::Code;
 use trireme_proto::raft::v1 as pb;
 
 use super::Node;
@@ -29,31 +28,20 @@ pub(super) struct MembershipReport {
     pub(super) can_vote: bool,
 }
 
-/// The result of querying a member.
-pub(super) enum Probe {
-    Reported(Box<MembershipReport>),
-    /// It runs a version that does not support membership changes.
-    Legacy,
-    Unreachable(Error),
-}
-
 impl Peers {
-    pub(super) async fn probe(&self, id: u64, member: &Member) -> Probe {
+    pub(super) async fn probe(&self, id: u64, member: &Member) -> Result<MembershipReport> {
         let request = async { Ok(self.client(id, member)?.inspect(pb::InspectRequest {}).await?.into_inner()) };
-        match tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or(Err(Error::TimedOut)) {
-            Ok(response) => Probe::Reported(Box::new(MembershipReport {
-                identity: Identity { cluster_id: response.cluster_id, member_id: response.member_id },
-                effective: stored_membership_from_proto(response.effective.unwrap_or_default()),
-                committed: stored_membership_from_proto(response.committed.unwrap_or_default()),
-                can_vote: response.may_vote,
-            })),
-            Err(Error::Member(status)) if status.code() == Code::Unimplemented => Probe::Legacy,
-            Err(error) => Probe::Unreachable(error),
-        }
+        let response = tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or(Err(Error::TimedOut))?;
+        Ok(MembershipReport {
+            identity: Identity { cluster_id: response.cluster_id, member_id: response.member_id },
+            effective: stored_membership_from_proto(response.effective.unwrap_or_default()),
+            committed: stored_membership_from_proto(response.committed.unwrap_or_default()),
+            can_vote: response.may_vote,
+        })
     }
 
     /// Queries all members except `local_id` concurrently.
-    async fn probe_others(&self, local_id: u64, members: &BTreeMap<u64, Member>) -> Vec<Probe> {
+    async fn probe_others(&self, local_id: u64, members: &BTreeMap<u64, Member>) -> Vec<Result<MembershipReport>> {
         let others = members.iter().filter(|(id, _)| **id != local_id);
         join_all(others.map(|(id, member)| self.probe(*id, member))).await
     }
@@ -75,47 +63,37 @@ impl Node {
     /// The reports of those `members` that respond and belong to this cluster.
     pub(super) async fn collect_reports(&self, members: &BTreeMap<u64, Member>) -> Vec<MembershipReport> {
         let probes = self.0.peers.probe_others(self.id(), members).await;
-        let report = |probe| match probe {
-            Probe::Reported(report) if report.identity.cluster_id == self.cluster_id() => Some(*report),
-            _ => None,
-        };
-        probes.into_iter().filter_map(report).collect()
+        probes.into_iter().flatten().filter(|report| report.identity.cluster_id == self.cluster_id()).collect()
     }
 }
 
-/// Finds the identity under which a running cluster lists the peer URLs of `members[local_id]`. Returns `None` if the
-/// members that respond predate membership changes, in which case the identity follows from the flags.
+/// Finds the identity under which a running cluster lists the peer URLs of `members[local_id]`.
 pub(crate) async fn discover(
     local_id: u64,
     members: &BTreeMap<u64, Member>,
     tls: Option<Arc<rustls::ClientConfig>>,
-) -> Result<Option<Identity>> {
+) -> Result<Identity> {
     let urls = members.get(&local_id).map(|member| member.peer_urls.clone()).unwrap_or_default();
     let peers = Peers::new(0, tls, 0);
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     loop {
-        let (mut reports, mut legacy) = (Vec::new(), false);
+        let mut reports = Vec::new();
         let mut reason = "--initial-cluster lists no other member".to_owned();
         for probe in peers.probe_others(local_id, members).await {
             match probe {
-                Probe::Reported(report) => reports.push(report),
-                Probe::Legacy => legacy = true,
-                Probe::Unreachable(error) => reason = format!("no other member of --initial-cluster responds: {error}"),
+                Ok(report) => reports.push(report),
+                Err(error) => reason = format!("no other member of --initial-cluster responds: {error}"),
             }
         }
         // A lagging member may still list a removed predecessor with the same URLs.
-        match reports.into_iter().max_by_key(|report| *report.effective.log_id()) {
-            Some(latest) => {
-                if let Some((id, _)) = latest.effective.nodes().find(|(_, member)| member.peer_urls == urls) {
-                    return Ok(Some(Identity { member_id: *id, ..latest.identity }));
-                }
-                reason = format!(
-                    "no member has the peer URLs {}; add the member first, as `trireme join --control-plane` does",
-                    urls.join(",")
-                );
+        if let Some(latest) = reports.into_iter().max_by_key(|report| *report.effective.log_id()) {
+            if let Some((id, _)) = latest.effective.nodes().find(|(_, member)| member.peer_urls == urls) {
+                return Ok(Identity { member_id: *id, ..latest.identity });
             }
-            None if legacy => return Ok(None),
-            None => {}
+            reason = format!(
+                "no member has the peer URLs {}; add the member first, as `trireme join --control-plane` does",
+                urls.join(",")
+            );
         }
         if members.len() == 1 || Instant::now() >= deadline {
             return Err(Error::Config(format!("cannot join the existing cluster: {reason}")));

@@ -232,10 +232,6 @@ impl Peer for Follower {
         Err(Status::unimplemented("not scripted"))
     }
 
-    async fn propose(&self, _: Request<pb::ProposeRequest>) -> Reply<pb::ProposeResponse> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
     async fn read_index(&self, _: Request<pb::ReadIndexRequest>) -> Reply<pb::ReadIndexResponse> {
         Err(Status::unimplemented("not scripted"))
     }

@@ -1,7 +1,6 @@
 //! Forwards a follower's writes to the leader. Those that arrive during a call share the next one.
 use std::sync::Arc;
 
-use futures::future::join_all;
 use prost::Message as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -51,27 +50,13 @@ impl Node {
         let leader = self.cluster_status().leader.filter(|leader| *leader != self.id()).ok_or(Error::NotLeader)?;
         let channel = self.channel(leader).ok_or(Error::NotLeader)?;
         let cluster_id = self.cluster_id();
-        let call = async {
-            let request =
-                ProposeAllRequest { cluster_id, proposals: proposals.iter().map(proposal_to_proto).collect() };
-            let mut client = ForwardClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
-            match client.propose_all(request).await {
-                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(from_outcome).collect()),
-                // The leader runs an earlier version.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let calls = proposals.iter().map(|proposal| {
-                        let request = pb::ProposeRequest { cluster_id, proposal: Some(proposal_to_proto(proposal)) };
-                        let mut client = super::network::client(channel.clone());
-                        async move { client.propose(request).await.map(Response::into_inner) }
-                    });
-                    Ok(join_all(calls).await)
-                }
-                Err(status) => Err(status),
-            }
-        };
-        let responses =
-            self.await_response(leader, Instant::now() + REQUEST_TIMEOUT, call).await?.map_err(forwarding_error)?;
-        Ok(responses.into_iter().map(|response| response.map_err(forwarding_error)?.try_into()).collect())
+        let request = ProposeAllRequest { cluster_id, proposals: proposals.iter().map(proposal_to_proto).collect() };
+        let mut client = ForwardClient::new(channel).max_decoding_message_size(usize::MAX);
+
+        let response =
+            self.await_response(leader, Instant::now() + REQUEST_TIMEOUT, client.propose_all(request)).await?;
+        let outcomes = response.map_err(forwarding_error)?.into_inner().outcomes;
+        Ok(outcomes.into_iter().map(|outcome| from_outcome(outcome).map_err(forwarding_error)?.try_into()).collect())
     }
 }
 

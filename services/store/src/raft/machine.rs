@@ -31,31 +31,31 @@ const TRIM_BATCH_REVISIONS: usize = 2000;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The data.
-    pub state: State,
+    pub(crate) state: State,
     /// The index of the last applied entry.
-    pub applied_index: u64,
+    pub(crate) applied_index: u64,
 }
 
 /// An applied revision.
 #[derive(Debug)]
 pub(crate) struct AppliedRevision {
     /// The revision.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// Its changes, in transaction order.
-    pub changes: Arc<[Change]>,
+    pub(crate) changes: Arc<[Change]>,
     /// The trace context of the apply span; empty if it is not traced.
-    pub traceparent: Arc<str>,
+    pub(crate) traceparent: Arc<str>,
 }
 
 /// The state machine's output channels.
 #[derive(Debug, Clone)]
 pub(crate) struct ChangeFeed {
     /// The latest view. A revision is sent to `recent` before it appears in a view.
-    pub views: watch::Receiver<Arc<View>>,
+    pub(crate) views: watch::Receiver<Arc<View>>,
     /// Revisions as they are applied.
-    pub recent: broadcast::Sender<Arc<AppliedRevision>>,
+    pub(crate) recent: broadcast::Sender<Arc<AppliedRevision>>,
     /// Notified after each view that has compacted versions left to free.
-    pub needs_trim: Arc<Notify>,
+    pub(crate) needs_trim: Arc<Notify>,
 }
 
 /// The state machine.

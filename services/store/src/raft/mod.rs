@@ -80,27 +80,27 @@ const OLD_LEADER_GRACE: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// Its data directory.
-    pub data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// The member ID.
-    pub id: u64,
+    pub(crate) id: u64,
     /// The cluster ID.
-    pub cluster_id: u64,
+    pub(crate) cluster_id: u64,
     /// This member.
-    pub local_member: Member,
+    pub(crate) local_member: Member,
     /// The members according to the flags, including this one.
-    pub members: BTreeMap<u64, Member>,
+    pub(crate) members: BTreeMap<u64, Member>,
     /// Whether `members` are the cluster's initial members, rather than those of a cluster that this one joined later.
-    pub is_initial_member: bool,
+    pub(crate) is_initial_member: bool,
     /// A file whose existence shows that the cluster has had data.
-    pub started_marker: Option<PathBuf>,
+    pub(crate) started_marker: Option<PathBuf>,
     /// The leader's heartbeat interval.
-    pub heartbeat_interval: Duration,
+    pub(crate) heartbeat_interval: Duration,
     /// The approximate election timeout.
-    pub election_timeout: Duration,
+    pub(crate) election_timeout: Duration,
     /// The maximum number of entries between snapshots.
-    pub snapshot_entries: usize,
+    pub(crate) snapshot_entries: usize,
     /// The TLS configuration for connections to other members.
-    pub tls: Option<Arc<rustls::ClientConfig>>,
+    pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
 }
 
 /// This member of the cluster. Clones share it.
@@ -135,17 +135,17 @@ struct Inner {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterStatus {
     /// The leader, if one is known.
-    pub leader: Option<u64>,
+    pub(crate) leader: Option<u64>,
     /// The term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The last entry of this member's log.
-    pub last_index: u64,
+    pub(crate) last_index: u64,
     /// Whether this member is the leader.
-    pub is_leader: bool,
+    pub(crate) is_leader: bool,
     /// On the leader, the time since a quorum last confirmed its leadership.
-    pub since_quorum_ack: Option<Duration>,
+    pub(crate) since_quorum_ack: Option<Duration>,
     /// Whether this member does not vote, or its promotion is incomplete.
-    pub is_learner: bool,
+    pub(crate) is_learner: bool,
 }
 
 /// The number of election timeouts without a quorum after which a member counts as isolated. etcd ends the streams that

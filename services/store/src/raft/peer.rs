@@ -10,8 +10,8 @@ use trireme_proto::raft::v1::peer_server::{Peer, PeerServer};
 use super::Node;
 use super::network::MAX_PEER_MESSAGE_BYTES;
 use super::types::{
-    Vote, entry_from_proto, log_id_from_proto, log_id_to_proto, member_to_proto, proposal_from_proto,
-    stored_membership_to_proto, vote_from_proto, vote_to_proto,
+    Vote, entry_from_proto, log_id_from_proto, log_id_to_proto, member_to_proto, stored_membership_to_proto,
+    vote_from_proto, vote_to_proto,
 };
 use crate::error::{Error, Result};
 
@@ -35,7 +35,7 @@ impl PeerService {
     /// Rejects a message for another member: a replaced member may still be running at its successor's URL.
     fn check_target(&self, cluster_id: u64, target: u64) -> Result<(), Status> {
         self.check_cluster_id(cluster_id)?;
-        if target != 0 && target != self.node.id() {
+        if target != self.node.id() {
             return Err(Status::failed_precondition(format!("this is member {:x}, not {target:x}", self.node.id())));
         }
         Ok(())
@@ -122,13 +122,6 @@ impl Peer for PeerService {
         self.accept_leader(&vote_from_proto(first.vote.unwrap_or_default()))?;
         let vote = self.node.receive_snapshot(first, chunks).await?;
         Ok(Response::new(pb::SnapshotResponse { vote: Some(vote_to_proto(&vote)) }))
-    }
-
-    async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {
-        let message = request.into_inner();
-        self.check_cluster_id(message.cluster_id)?;
-        let proposal = proposal_from_proto(message.proposal.unwrap_or_default());
-        Ok(Response::new(self.node.leader_queue()?.submit(proposal).await?.into()))
     }
 
     async fn read_index(

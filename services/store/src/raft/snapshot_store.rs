@@ -22,11 +22,11 @@ use crate::mvcc::{SnapshotReader, State, write_snapshot};
 #[derive(Debug, Clone)]
 pub(crate) struct DamagedSnapshot {
     /// The file.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The index and term of its last entry, from the file name.
-    pub last: (u64, u64),
+    pub(crate) last: (u64, u64),
     /// The error from reading it.
-    pub error: Error,
+    pub(crate) error: Error,
 }
 
 impl DamagedSnapshot {

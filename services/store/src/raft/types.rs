@@ -38,13 +38,13 @@ pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     /// Its `--name`.
-    pub name: String,
+    pub(crate) name: String,
     /// Its peer URLs.
-    pub peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
     /// Its client URLs. The leader records them once the member has acknowledged an entry.
-    pub client_urls: Vec<String>,
+    pub(crate) client_urls: Vec<String>,
     /// Whether it was added as a voter. Raft treats it as a learner until it has caught up.
-    pub pending_voter: bool,
+    pub(crate) pending_voter: bool,
 }
 
 impl Member {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use trireme_store::backup::{Seed, verify};
+use trireme_store::backup::Seed;
 use trireme_testkit::poll;
 
 use crate::cluster::assert_same_data;
@@ -74,7 +74,7 @@ async fn an_export_has_the_snapshot_and_every_complete_entry_of_the_log() {
     File::options().write(true).open(&wal).unwrap().set_len(find(&wal, "k/torn").unwrap() as u64).unwrap();
     fs::write(cluster.data_dir(leader).join("snap/0.tmp"), "incomplete").unwrap();
     let exported = export(&cluster.data_dir(leader)).unwrap();
-    assert_eq!(verify(&mut exported.as_slice()).unwrap(), revision + 1);
+    assert_eq!(Seed::read(&mut exported.as_slice(), 1000).unwrap().revision(), revision + 1001);
 
     let mut restored = Cluster::new(1, &[]);
     Seed::read(&mut exported.as_slice(), 1000).unwrap().write(&restored.data_dir(0)).unwrap();

@@ -1,6 +1,7 @@
 //! Membership changes, and members that lose their data.
 
 use trireme_proto::etcdserverpb as pb;
+use trireme_store::backup::Seed;
 use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::cluster::assert_same_data;
@@ -111,7 +112,7 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     cluster.wait_for_exit(0).await;
     assert!(cluster.log(0).contains("the member has been permanently removed from the cluster"));
     let exported = export(&cluster.data_dir(0)).unwrap();
-    assert!(trireme_store::backup::verify(&mut exported.as_slice()).unwrap() > 1, "a removed member keeps its data");
+    assert!(Seed::read(&mut exported.as_slice(), 1).unwrap().revision() > 2, "a removed member keeps its data");
     cluster.kill(1);
     cluster.kill(2);
     cluster.restart(&[1, 2]).await;

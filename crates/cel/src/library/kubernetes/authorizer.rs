@@ -20,8 +20,6 @@ const GROUP: &str = "kubernetes.authorization.GroupCheck";
 const RESOURCE: &str = "kubernetes.authorization.ResourceCheck";
 const DECISION: &str = "kubernetes.authorization.Decision";
 
-pub use crate::compat::authorizer::*;
-
 /// Authorizes on behalf of the requesting user.
 pub trait Authorizer: Debug + Send + Sync {
     /// Whether the user, or the service account in the request, is authorized.

@@ -71,9 +71,9 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
     for (to, port) in targets() {
         for from in pods.iter().filter(|pod| !view.is_backend(pod)) {
             for direction in [Direction::Egress, Direction::Ingress] {
-                let addresses = [from, to].map(|pod| address_for(facts, pod, service));
+                let addresses = [from, to].map(|pod| address_for(pod, service));
                 let connection = Connection { from, to, port: *port };
-                let policies = connection.blocked_between(addresses, direction, &view.policies, &view.namespaces);
+                let policies = connection.blocked_by(addresses, direction, &view.policies, &view.namespaces);
                 clients.extend((!policies.is_empty()).then_some(from.name.as_str()));
                 blocking.extend(policies);
             }
@@ -96,11 +96,9 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
 }
 
 /// A Pod's address in the primary family of the Service or Pod that is connected to.
-pub(crate) fn address_for(facts: &Facts, pod: &Pod, destination: &Object) -> Option<IpAddr> {
-    if destination.text("/spec/ipFamilies/0") != "IPv6" && !destination.text("/status/podIP").contains(':') {
-        return pod.address.map(IpAddr::V4);
-    }
-    trireme_netpol::pod_ips(&facts.find("Pod", &pod.namespace, &pod.name)?.0).into_iter().find(IpAddr::is_ipv6)
+pub(crate) fn address_for(pod: &Pod, destination: &Object) -> Option<IpAddr> {
+    let is_ipv6 = destination.text("/spec/ipFamilies/0") == "IPv6" || destination.text("/status/podIP").contains(':');
+    pod.addresses.iter().copied().find(|address| address.is_ipv6() == is_ipv6)
 }
 
 /// `NetworkPolicy default/a` or `NetworkPolicies default/a, default/b`.

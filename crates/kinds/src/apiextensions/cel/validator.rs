@@ -257,10 +257,9 @@ impl Checker {
                 Err(EvalError::Cel(error)) => {
                     let (rule_label, is_over_cost, is_interrupted) =
                         (rule_name(rule), matches!(error, Error::Cost), matches!(error, Error::Interrupted));
-                    let error = error.to_string();
                     self.errors.push(invalid(if is_over_cost {
                         format!("'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {rule_label}")
-                    } else if error.starts_with("no such overload") {
+                    } else if matches!(error, Error::NoSuchOverload(_)) {
                         let detail = "call arguments did not match a supported operator, function or macro signature for rule";
                         format!("'{error}': {detail}: {rule_label}")
                     } else {

@@ -156,9 +156,7 @@ pub(super) mod tests {
         });
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "aws_access_key_id=id\naws_secret_access_key=throwaway").unwrap();
-        let mut settings = S3::default();
-        settings.endpoint = Some(endpoint);
-        settings.credentials_file = Some(file.path().to_owned());
+        let settings = S3 { endpoint: Some(endpoint), credentials_file: Some(file.path().to_owned()), ..S3::default() };
         (Bucket::open("bucket", "site", &settings).unwrap(), heads)
     }
 

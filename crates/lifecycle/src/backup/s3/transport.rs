@@ -37,7 +37,8 @@ impl Transport {
                 builder.with_root_certificates(roots).with_no_client_auth()
             }
         };
-        let connector = Https { name: None, patience: CONNECT_TIMEOUT, plain: true, http2: false }.connector(config)?;
+        let connector =
+            Https { name: None, connect_timeout: CONNECT_TIMEOUT, plain: true, http2: false }.connector(config)?;
         Ok(Self(Client::builder(TokioExecutor::new()).build(connector)))
     }
 

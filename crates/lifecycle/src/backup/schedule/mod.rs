@@ -41,7 +41,6 @@ pub struct Scheduler {
 
 /// The state of a machine's schedule.
 #[derive(Serialize)]
-#[non_exhaustive]
 pub struct Summary {
     /// The last backup that was stored.
     pub last: Option<Completed>,

@@ -51,7 +51,6 @@ pub(super) struct Machine {
 
 /// A scheduled backup that was stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Completed {
     /// When it began.
     pub time: Timestamp,

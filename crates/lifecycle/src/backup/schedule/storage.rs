@@ -45,7 +45,6 @@ impl Storage {
             Some(Destination::Bucket { name, prefix }) => {
                 Ok(Self::Bucket(Bucket::open(name, prefix, &settings.s3)?.into()))
             }
-            Some(other) => bail!("the destination {other} is not implemented"),
         }
     }
 

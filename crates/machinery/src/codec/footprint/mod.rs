@@ -29,7 +29,6 @@ const STRING_BYTES: usize = 16;
 
 /// The size of a parsed body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Footprint {
     /// The estimated memory.
     pub bytes: usize,

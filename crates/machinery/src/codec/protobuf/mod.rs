@@ -15,7 +15,6 @@ mod scalar;
 pub(super) mod wire;
 mod write;
 
-pub use crate::compat::codec_protobuf::*;
 pub use read::{Unknown, decode, decode_envelope};
 pub use write::{Writer, body};
 

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use trireme_machinery::go::quote;
+use trireme_machinery::status::Status;
 use trireme_service::tls::client_config_with;
 use url::Url;
 
@@ -113,7 +114,7 @@ impl HttpsClient {
         }
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let response = endpoint.send(Method::GET, &format!("{}{query}", url.path()), headers, empty_body()).await;
-        let response = response.map_err(|status| status.message)?;
+        let response = response.map_err(|error| Status::from(error).message)?;
         Response::read(response, MAX_BYTES).await.map_err(|error| error.to_string())
     }
 }

@@ -2,12 +2,10 @@
 
 use std::collections::HashMap;
 
-use trireme_machinery::go;
+use trireme_machinery::codec::StrictError;
 
 use super::OrderedJson;
 
-const UNKNOWN_PREFIX: &str = "unknown field ";
-const DUPLICATE_PREFIX: &str = "duplicate field ";
 /// A longer path is not searched for, and its error is listed last. The path would otherwise be rebuilt for every field
 /// below it.
 const MAX_PATH_LEN: usize = 512;
@@ -21,7 +19,7 @@ struct Position {
 
 /// Orders strict decoding errors as a streaming decoder reports them: by position, and omitting those inside an unknown
 /// field.
-pub(crate) fn sort_errors(text: &[u8], duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
+pub(crate) fn sort_errors(text: &[u8], duplicates: Vec<StrictError>, unknown: Vec<StrictError>) -> Vec<StrictError> {
     if duplicates.len() + unknown.len() < 2 {
         return duplicates.into_iter().chain(unknown).collect();
     }
@@ -33,28 +31,26 @@ pub(crate) fn sort_errors(text: &[u8], duplicates: Vec<String>, unknown: Vec<Str
 
 impl OrderedJson {
     /// See [`sort_errors`].
-    pub(crate) fn sort_errors(&self, duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
-        let paths = duplicates.iter().chain(&unknown).filter_map(|error| quoted_path(error));
+    pub(crate) fn sort_errors(&self, duplicates: Vec<StrictError>, unknown: Vec<StrictError>) -> Vec<StrictError> {
+        let paths = duplicates.iter().chain(&unknown).filter_map(StrictError::path);
         let mut positions: HashMap<_, _> = paths.map(|path| (path, Position::default())).collect();
         self.walk(&mut String::new(), &mut 0, &mut positions);
-        let skipped: Vec<&str> = unknown.iter().filter_map(|text| unquoted_path(text, UNKNOWN_PREFIX)).collect();
-        let is_reported = |duplicate: &String| {
-            let Some(path) = unquoted_path(duplicate, DUPLICATE_PREFIX) else { return true };
-            !skipped.iter().any(|outer| {
-                path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
-            })
-        };
-        let position = |error: &String| {
-            let position = positions.get(quoted_path(error)?)?;
-            position.second.filter(|_| error.starts_with(DUPLICATE_PREFIX)).or(position.first)
-        };
-        let mut errors: Vec<String> =
-            duplicates.iter().filter(|text| is_reported(text)).chain(&unknown).cloned().collect();
-        errors.sort_by_cached_key(|error| position(error).unwrap_or(usize::MAX));
+
+        let is_reported = |duplicate: &&StrictError| !unknown.iter().any(|outer| is_within(duplicate, outer));
+        let mut errors = Vec::from_iter(duplicates.iter().filter(is_reported).chain(&unknown).cloned());
+
+        errors.sort_by_cached_key(|error| {
+            let position = error.path().and_then(|path| positions.get(path));
+            let found = match error {
+                StrictError::DuplicateField(_) => position.and_then(|position| position.second.or(position.first)),
+                _ => position.and_then(|position| position.first),
+            };
+            found.unwrap_or(usize::MAX)
+        });
         errors
     }
 
-    /// Records the positions of the paths in `positions`, which are quoted as in error messages.
+    /// Records the positions of the paths in `positions`.
     fn walk(&self, path: &mut String, counter: &mut usize, positions: &mut HashMap<&str, Position>) {
         let length = path.len();
         match self {
@@ -73,7 +69,7 @@ impl OrderedJson {
                     }
                     path.push_str(key);
                     *counter += 1;
-                    if let Some(Position { first, second }) = positions.get_mut(go::quote(path).as_str()) {
+                    if let Some(Position { first, second }) = positions.get_mut(path.as_str()) {
                         let position = if first.is_none() { first } else { second };
                         position.get_or_insert(*counter);
                     }
@@ -85,14 +81,10 @@ impl OrderedJson {
     }
 }
 
-/// The path in an error message, with its quotes.
-fn quoted_path(error: &str) -> Option<&str> {
-    error.strip_prefix(UNKNOWN_PREFIX).or_else(|| error.strip_prefix(DUPLICATE_PREFIX))
-}
-
-/// The path that an error message quotes.
-fn unquoted_path<'a>(error: &'a str, prefix: &str) -> Option<&'a str> {
-    error.strip_prefix(prefix)?.strip_prefix('"')?.strip_suffix('"')
+/// Whether the field of an error is that of `outer`, or is below it.
+fn is_within(error: &StrictError, outer: &StrictError) -> bool {
+    let (Some(path), Some(outer)) = (error.path(), outer.path()) else { return false };
+    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 #[cfg(test)]
@@ -100,8 +92,9 @@ mod tests {
     use super::*;
 
     fn ordered(text: &str, duplicates: &[&str], unknown: &[&str]) -> Vec<String> {
-        let message = |prefix: &str, paths: &[&str]| paths.iter().map(|path| format!("{prefix}\"{path}\"")).collect();
-        sort_errors(text.as_bytes(), message(DUPLICATE_PREFIX, duplicates), message(UNKNOWN_PREFIX, unknown))
+        let duplicates = duplicates.iter().map(|path| StrictError::DuplicateField(path.to_string())).collect();
+        let unknown = unknown.iter().map(|path| StrictError::UnknownField(path.to_string())).collect();
+        trireme_machinery::codec::messages(&sort_errors(text.as_bytes(), duplicates, unknown))
     }
 
     /// Matches the order of sigs.k8s.io/json.

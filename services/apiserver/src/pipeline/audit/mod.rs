@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use trireme_machinery::status::Status;
+use trireme_machinery::status::{Status, Termination};
 use trireme_service::tasks::{OnPanic, Tasks};
 use trireme_telemetry::Step;
 
@@ -26,7 +26,6 @@ use self::event::Event;
 use self::log::Log;
 use super::ApiResponse;
 use super::limit::is_long_running;
-use super::stages::PANIC_MESSAGE;
 use crate::config::AuditArgs;
 use crate::error::Error;
 use crate::types::audit::{AuditGuard, AuditSettings, Stage};
@@ -124,7 +123,7 @@ impl Audit {
         // A rejection before the user is known is recorded once, at the same stage as upstream.
         let is_identified = context.user.is_identified();
         let stage = match outcome {
-            Err(status) if status.message == PANIC_MESSAGE => Stage::Panic,
+            Err(status) if status.termination == Some(Termination::Panic) => Stage::Panic,
             _ if !is_identified || is_long_running(&context.info) => Stage::ResponseStarted,
             _ => Stage::ResponseComplete,
         };

@@ -33,9 +33,9 @@ pub(super) async fn run(remote: RemoteWebhook, initial_backoff: Duration, mut qu
 async fn send(remote: RemoteWebhook, retry: RetryPolicy, batch: Vec<Item>) {
     let (events, waiters): (Vec<_>, Vec<_>) = batch.into_iter().map(|item| (item.text, item.done)).unzip();
     let outcome = remote.call(event_list(&events), Instant::now() + TOTAL_TIMEOUT, &retry).await;
-    if let Err(reason) = &outcome {
+    if let Err(error) = &outcome {
         count_dropped(Destination::Webhook, events.len());
-        tracing::error!(%reason, events = events.len(), "failed to send audit events");
+        tracing::error!(reason = %error.reason, events = events.len(), "failed to send audit events");
     }
     for done in waiters.into_iter().flatten() {
         // The receiver is gone if the request stopped waiting.

@@ -55,7 +55,6 @@ impl PoolController {
                     }
                 }
             }
-            _ => bail!("unknown step {step:?}"),
         }
         Ok(())
     }
@@ -98,7 +97,6 @@ impl PoolController {
             Next::Stuck(pod) => bail!("Pod {} has not stopped, although its grace period has ended", pod.key()),
             Next::Begin(stage) => self.set_drain(node, Some(stage)).await?,
             Next::Remove => return Ok(true),
-            other => bail!("unknown step {other:?}"),
         }
         Ok(false)
     }

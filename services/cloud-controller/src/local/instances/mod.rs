@@ -16,9 +16,9 @@ use trireme_service::actor::{self, Address, Limits};
 use self::presence::{InstanceTracker, State};
 use super::table::Table;
 use crate::config::LocalArgs;
-use crate::inventory;
 use crate::objects::NodeExt as _;
 use crate::provider::{Instance, InstanceMetadata, Instances};
+use trireme_machine::inventory;
 
 /// The prefix of provider IDs, which is followed by the node's name.
 const PROVIDER_ID_PREFIX: &str = "trireme://local/";

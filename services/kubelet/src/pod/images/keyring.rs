@@ -14,7 +14,7 @@ const DEFAULT_HOST: &str = "index.docker.io";
 
 /// A registry login, and the Secret that it came from.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
+pub(crate) struct Credential {
     user: String,
     password: String,
     email: String,
@@ -40,11 +40,11 @@ struct DockerConfig {
 
 /// Credentials by registry and path prefix.
 #[derive(Default)]
-pub struct Keyring(BTreeMap<String, Vec<Credential>>);
+pub(crate) struct Keyring(BTreeMap<String, Vec<Credential>>);
 
 impl Credential {
     /// The CRI form. It has no server address, which the runtime would compare with the registry's by its own rules.
-    pub fn auth(&self) -> pb::AuthConfig {
+    pub(crate) fn auth(&self) -> pb::AuthConfig {
         pb::AuthConfig { username: self.user.clone(), password: self.password.clone(), ..Default::default() }
     }
 
@@ -53,7 +53,7 @@ impl Credential {
     }
 
     /// The hash for pull records. As upstream, it covers the JSON of the non-empty fields.
-    pub fn hash(&self) -> String {
+    pub(crate) fn hash(&self) -> String {
         let fields = [("username", &self.user), ("password", &self.password), ("email", &self.email)];
         let present = fields.into_iter().filter(|(_, value)| !value.is_empty());
         let entries: Vec<String> =
@@ -67,7 +67,7 @@ impl Credential {
 
 impl Keyring {
     /// Adds the credentials of a Secret, or fails if it cannot be parsed.
-    pub fn add(&mut self, secret: &Secret) -> Result<(), String> {
+    pub(crate) fn add(&mut self, secret: &Secret) -> Result<(), String> {
         let data = |key: &str| secret.data.as_ref()?.get(key).map(|bytes| bytes.0.as_slice()).filter(|d| !d.is_empty());
         let entries = match secret.type_.as_deref() {
             Some("kubernetes.io/dockerconfigjson") => data(".dockerconfigjson")
@@ -106,7 +106,7 @@ impl Keyring {
     }
 
     /// The credentials for a repository (with its registry, see [`repository`]); longer paths first.
-    pub fn lookup(&self, repository: &str) -> Vec<Credential> {
+    pub(crate) fn lookup(&self, repository: &str) -> Vec<Credential> {
         let matching = self.0.iter().rev().filter(|(key, _)| matches(key, repository));
         let found: Vec<Credential> = matching.flat_map(|(_, credentials)| credentials.clone()).collect();
         if found.is_empty() && repository.starts_with("docker.io/") {
@@ -195,7 +195,7 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
 }
 
 /// The repository of an image with its registry: `busybox:1` is `docker.io/library/busybox`.
-pub fn repository(image: &str) -> String {
+pub(crate) fn repository(image: &str) -> String {
     let name = without_tag(image);
     let (domain, path) = match name.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" || first.to_lowercase() != first => {
@@ -211,7 +211,7 @@ pub fn repository(image: &str) -> String {
 }
 
 /// An image's name without its tag and digest.
-pub fn without_tag(image: &str) -> &str {
+pub(crate) fn without_tag(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     match name.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => name,

@@ -1,10 +1,9 @@
 //! Image pulls: pull policy, registry credentials, and which Pods may use an image that is already on the node.
 
-pub mod keyring;
+pub(crate) mod keyring;
 pub(crate) mod node_logins;
 mod puller;
 mod queue;
-pub mod records;
+pub(crate) mod records;
 
-pub use crate::compat::pod_images::*;
-pub use puller::{Puller, Pulls};
+pub(crate) use puller::{Puller, Pulls};

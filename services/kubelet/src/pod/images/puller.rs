@@ -19,14 +19,14 @@ use trireme_proto::runtime::v1 as pb;
 
 /// The pull backoffs and last errors of one Pod.
 #[derive(Debug, Default)]
-pub struct Pulls {
+pub(crate) struct Pulls {
     backoffs: Backoffs,
     last_errors: HashMap<String, String>,
 }
 
 /// Pulls images for the whole node, with limited concurrency.
 #[derive(Clone)]
-pub struct Puller {
+pub(crate) struct Puller {
     cri: Cri,
     objects: Arc<dyn Objects>,
     events: Arc<dyn Events>,
@@ -44,7 +44,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 impl Puller {
     /// At most `parallelism` pulls run in parallel. `records` decide which Pods may use an image that is already
     /// present.
-    pub fn new(
+    pub(crate) fn new(
         cri: Cri,
         objects: Arc<dyn Objects>,
         events: Arc<dyn Events>,
@@ -67,7 +67,7 @@ impl Puller {
     }
 
     /// Ensures that a container's image is present, according to its pull policy.
-    pub async fn ensure(
+    pub(crate) async fn ensure(
         &self,
         pod: &Pod,
         container: &Container,
@@ -131,7 +131,7 @@ impl Puller {
     }
 
     /// Returns the `ImagePullBackOff` error if the image is in backoff. `is_reported` suppresses the event.
-    pub fn check_backoff(
+    pub(crate) fn check_backoff(
         &self,
         pod: &Pod,
         container: &Container,

@@ -23,7 +23,7 @@ const MAX_SECRETS: usize = 100;
 
 /// The images for which a Pod's credentials are verified (`imagePullCredentialsVerificationPolicy`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Verification {
+pub(crate) enum Verification {
     /// `NeverVerify`: no images.
     Never,
     /// `NeverVerifyPreloadedImages`: the images that a kubelet pulled.
@@ -37,7 +37,7 @@ pub enum Verification {
 
 impl Verification {
     /// Parses upstream's policy names. `list` is `preloadedImagesVerificationAllowlist`.
-    pub fn parse(name: &str, list: &[String]) -> Result<Self> {
+    pub(crate) fn parse(name: &str, list: &[String]) -> Result<Self> {
         match name {
             "NeverVerify" => Ok(Self::Never),
             "" | "NeverVerifyPreloadedImages" => Ok(Self::NotPreloaded),
@@ -124,7 +124,7 @@ impl PullSecret {
 
 /// The pull records. One lock covers them all, since they are small and pulls are rare.
 #[derive(Debug)]
-pub struct Records {
+pub(crate) struct Records {
     pulling: PathBuf,
     pulled: PathBuf,
     verification: Verification,
@@ -134,7 +134,7 @@ pub struct Records {
 
 impl Records {
     /// Opens the records below the kubelet's root directory.
-    pub fn open(root: &Path, verification: Verification) -> Result<Self> {
+    pub(crate) fn open(root: &Path, verification: Verification) -> Result<Self> {
         let [pulling, pulled] = ["pulling", "pulled"].map(|name| root.join("image_manager").join(name));
         for dir in [&pulling, &pulled] {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
@@ -145,7 +145,7 @@ impl Records {
 
     /// Records the images of pulls that a restart interrupted as usable by no Pod, and drops the records of removed
     /// images.
-    pub fn recover(&self, images: &[pb::Image]) {
+    pub(crate) fn recover(&self, images: &[pb::Image]) {
         let _lock = self.in_progress.lock();
         let intents: Vec<PullIntent> = read_all(&self.pulling);
         let names = |image: &pb::Image| -> HashSet<String> {
@@ -170,7 +170,7 @@ impl Records {
     }
 
     /// Records that a pull is about to begin. `image` is the name in the Pod's spec.
-    pub fn record_pull_intent(&self, image: &str) -> Result<()> {
+    pub(crate) fn record_pull_intent(&self, image: &str) -> Result<()> {
         let mut in_progress = self.in_progress.lock();
         let intent =
             PullIntent { kind: "ImagePullIntent".into(), api_version: API_VERSION.into(), image: image.to_owned() };
@@ -180,7 +180,7 @@ impl Records {
     }
 
     /// Records a successful pull. Unless its credential is from a Secret, every Pod may use the image.
-    pub fn pulled(&self, image: &str, image_ref: &str, credential: Option<&Credential>) {
+    pub(crate) fn pulled(&self, image: &str, image_ref: &str, credential: Option<&Credential>) {
         let mut in_progress = self.in_progress.lock();
         let pull_credentials = match credential.filter(|credential| credential.is_from_secret()) {
             Some(credential) => PullCredentials {
@@ -197,7 +197,7 @@ impl Records {
     }
 
     /// Records that a pull failed.
-    pub fn failed(&self, image: &str) {
+    pub(crate) fn failed(&self, image: &str) {
         self.finish_pull(&mut self.in_progress.lock(), image);
     }
 
@@ -212,7 +212,12 @@ impl Records {
     }
 
     /// Whether a Pod with these credentials must pull an image that is present. It must if the record is unreadable.
-    pub fn must_pull(&self, image: &str, image_ref: &str, credentials: impl FnOnce() -> Vec<Credential>) -> bool {
+    pub(crate) fn must_pull(
+        &self,
+        image: &str,
+        image_ref: &str,
+        credentials: impl FnOnce() -> Vec<Credential>,
+    ) -> bool {
         let _lock = self.in_progress.lock();
         let (record, has_intent) =
             match (read::<Record>(&self.pulled, image_ref), read::<PullIntent>(&self.pulling, image)) {

@@ -2,7 +2,6 @@
 
 mod planner;
 pub(crate) mod resize;
-pub mod restart;
+pub(crate) mod restart;
 
-pub use crate::compat::pod_plan::*;
-pub use planner::*;
+pub(crate) use planner::*;

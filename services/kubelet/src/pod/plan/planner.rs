@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// Why a container is stopped; the grace period depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KillReason {
+pub(crate) enum KillReason {
     /// Its startup probe failed.
     StartupProbe,
     /// Its liveness probe failed.
@@ -23,53 +23,53 @@ pub enum KillReason {
 
 /// A container to be stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kill {
+pub(crate) struct Kill {
     /// The container's ID in the runtime.
-    pub id: String,
+    pub(crate) id: String,
     /// Name within the Pod.
-    pub name: String,
+    pub(crate) name: String,
     /// The message of the `Killing` event.
-    pub message: String,
+    pub(crate) message: String,
     /// See [`KillReason`].
-    pub reason: KillReason,
+    pub(crate) reason: KillReason,
 }
 
 /// The actions of one sync, in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// IDs of containers to kill and remove for `RestartAllContainers`. A plan that has any has no other action.
-    pub remove: Vec<String>,
+    pub(crate) remove: Vec<String>,
     /// Stop everything in the Pod first.
-    pub kill_pod: bool,
+    pub(crate) kill_pod: bool,
     /// Create a sandbox with this attempt number.
-    pub create_sandbox: Option<u32>,
+    pub(crate) create_sandbox: Option<u32>,
     /// The current sandbox, which may be about to be replaced.
-    pub sandbox_id: Option<String>,
+    pub(crate) sandbox_id: Option<String>,
     /// Containers to stop.
-    pub kill: Vec<Kill>,
+    pub(crate) kill: Vec<Kill>,
     /// Indexes of ephemeral containers to start.
-    pub start_ephemeral: Vec<usize>,
+    pub(crate) start_ephemeral: Vec<usize>,
     /// Indexes of init containers to start.
-    pub start_init: Vec<usize>,
+    pub(crate) start_init: Vec<usize>,
     /// Indexes of containers to start.
-    pub start: Vec<usize>,
+    pub(crate) start: Vec<usize>,
 }
 
 /// Whether the newest sandbox is usable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SandboxVerdict {
+pub(crate) struct SandboxVerdict {
     /// A new sandbox is needed.
-    pub changed: bool,
+    pub(crate) changed: bool,
     /// The attempt number of the new sandbox, or else of the current one.
-    pub attempt: u32,
+    pub(crate) attempt: u32,
     /// The newest sandbox.
-    pub id: Option<String>,
+    pub(crate) id: Option<String>,
     /// Message of the condition PodReadyToStartContainers.
-    pub message: &'static str,
+    pub(crate) message: &'static str,
 }
 
 /// Checks the sandboxes of a Pod.
-pub fn check_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
+pub(crate) fn check_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
     let Some(newest) = state.sandboxes.first() else {
         return SandboxVerdict { changed: true, attempt: 0, id: None, message: "no pod sandbox exists" };
     };
@@ -91,7 +91,7 @@ pub fn check_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
 }
 
 /// Plans the next actions for a Pod that should be running.
-pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
+pub(crate) fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
     let verdict = check_sandbox(pod, state);
     let mut plan =
         Plan { sandbox_id: verdict.id.clone(), remove: restart::containers_to_remove(pod, state), ..Plan::default() };

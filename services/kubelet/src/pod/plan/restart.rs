@@ -4,12 +4,10 @@ use crate::cri::state::{ContainerState, PodState, Stage};
 use crate::model::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod, PodSpec};
 
-pub use crate::compat::pod_plan_restart::*;
-
 const RESTART_ALL: &str = "RestartAllContainers";
 
 /// Whether this exit code leads to a restart: by the container's rules, then its policy, then the Pod's policy.
-pub fn restarts_after(container: &Container, spec: &PodSpec, exit_code: i32) -> bool {
+pub(crate) fn restarts_after(container: &Container, spec: &PodSpec, exit_code: i32) -> bool {
     let by_policy = |policy: &str| match policy {
         "Never" => false,
         "OnFailure" => exit_code != 0,
@@ -64,12 +62,12 @@ pub(super) fn containers_to_remove(pod: &Pod, state: &PodState) -> Vec<String> {
 }
 
 /// Whether the Pod's restart policy restarts failed containers: `Always` or `OnFailure`.
-pub fn restarts_on_failure(pod: &Pod) -> bool {
+pub(crate) fn restarts_on_failure(pod: &Pod) -> bool {
     spec(pod).restart_policy.as_deref() != Some("Never")
 }
 
 /// Whether the container should be started now.
-pub fn should_start(pod: &Pod, container: &Container, state: &PodState) -> bool {
+pub(crate) fn should_start(pod: &Pod, container: &Container, state: &PodState) -> bool {
     if pod.metadata.deletion_timestamp.is_some() {
         return false;
     }
@@ -84,22 +82,22 @@ pub fn should_start(pod: &Pod, container: &Container, state: &PodState) -> bool 
 }
 
 /// Whether the newest sandbox has a regular container, which implies that all init containers have completed.
-pub fn is_initialized(pod: &Pod, state: &PodState) -> bool {
+pub(crate) fn is_initialized(pod: &Pod, state: &PodState) -> bool {
     spec(pod).containers.iter().any(|container| state.active(&container.name).is_some())
 }
 
 /// Whether any sandbox has a regular container.
-pub fn has_regular_container(pod: &Pod, state: &PodState) -> bool {
+pub(crate) fn has_regular_container(pod: &Pod, state: &PodState) -> bool {
     spec(pod).containers.iter().any(|container| state.latest(&container.name).is_some())
 }
 
 /// Whether the container exited with code 0.
-pub fn has_succeeded(container: &Container, state: &PodState) -> bool {
+pub(crate) fn has_succeeded(container: &Container, state: &PodState) -> bool {
     state.latest(&container.name).is_some_and(|latest| latest.stage == Stage::Exited && latest.exit_code == 0)
 }
 
 /// Whether an init container in this state has failed.
-pub fn init_has_failed(stage: Stage, exit_code: i32) -> bool {
+pub(crate) fn init_has_failed(stage: Stage, exit_code: i32) -> bool {
     match stage {
         Stage::Exited => exit_code != 0,
         Stage::Unknown => true,

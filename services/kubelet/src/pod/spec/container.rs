@@ -12,33 +12,32 @@ use trireme_proto::runtime::v1 as pb;
 
 /// The inputs of a container's config, other than the Pod.
 #[derive(Debug)]
-pub struct Parts<'a> {
+pub(crate) struct Parts<'a> {
     /// The container's restart count.
-    pub restart_count: u32,
+    pub(crate) restart_count: u32,
     /// The image as the runtime resolved it.
-    pub image_ref: &'a str,
+    pub(crate) image_ref: &'a str,
     /// The image's default user.
-    pub image_user: &'a ImageUser,
+    pub(crate) image_user: &'a ImageUser,
     /// The container's environment.
-    pub env: &'a Env,
+    pub(crate) env: &'a Env,
     /// The mounts of its volumes and of /etc/hosts.
-    pub mounts: Vec<pb::Mount>,
+    pub(crate) mounts: Vec<pb::Mount>,
     /// The kubelet's root directory.
-    pub root_dir: &'a Path,
+    pub(crate) root_dir: &'a Path,
     /// The Pod's directory.
-    pub pod_dir: &'a Path,
+    pub(crate) pod_dir: &'a Path,
     /// The node's memory, for OOM scores.
-    pub node_memory: i64,
+    pub(crate) node_memory: i64,
     /// The ID of the container whose PID namespace an ephemeral container joins.
-    pub target: Option<&'a str>,
+    pub(crate) target: Option<&'a str>,
     /// The Pod's user namespace, if it has one.
-    pub user_namespace: Option<&'a pb::UserNamespace>,
+    pub(crate) user_namespace: Option<&'a pb::UserNamespace>,
 }
 
 /// Builds the config of a container, and creates the file for its termination message.
-pub fn config(pod: &Pod, container: &Container, parts: Parts<'_>) -> Result<pb::ContainerConfig> {
-    let mut context =
-        security::context_with_userns(pod, container, parts.image_user, parts.root_dir, parts.user_namespace)?;
+pub(crate) fn config(pod: &Pod, container: &Container, parts: Parts<'_>) -> Result<pb::ContainerConfig> {
+    let mut context = security::context(pod, container, parts.image_user, parts.root_dir, parts.user_namespace)?;
     if let (Some(target), Some(options)) = (parts.target, context.namespace_options.as_mut())
         && options.pid() == pb::NamespaceMode::Container
     {
@@ -115,17 +114,17 @@ fn termination_log(container: &Container, pod_dir: &Path) -> Result<Option<pb::M
 }
 
 /// The container's log file, relative to the Pod's log directory.
-pub fn log_path(container: &str, restart_count: u32) -> String {
+pub(crate) fn log_path(container: &str, restart_count: u32) -> String {
     format!("{container}/{restart_count}.log")
 }
 
 /// The Pod's log directory.
-pub fn log_directory(pod_logs: &Path, pod: &Pod) -> PathBuf {
+pub(crate) fn log_directory(pod_logs: &Path, pod: &Pod) -> PathBuf {
     pod_logs.join(format!("{}_{}_{}", view::namespace(pod), view::name(pod), view::uid(pod)))
 }
 
 /// The next restart count when the runtime has no container left: one more than that of the newest log file.
-pub fn restart_count_from_logs(directory: &Path) -> u32 {
+pub(crate) fn restart_count_from_logs(directory: &Path) -> u32 {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     entries
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.split_once(".log")?.0.parse::<u32>().ok())

@@ -9,13 +9,13 @@ use trireme_proto::runtime::v1::DnsConfig;
 
 /// The node's DNS settings.
 #[derive(Debug, Clone)]
-pub struct Resolver {
+pub(crate) struct Resolver {
     /// The cluster's name servers.
-    pub cluster_dns: Vec<String>,
+    pub(crate) cluster_dns: Vec<String>,
     /// Such as `cluster.local`.
-    pub cluster_domain: String,
+    pub(crate) cluster_domain: String,
     /// The node's resolv.conf, or an empty path for none.
-    pub resolv_conf: PathBuf,
+    pub(crate) resolv_conf: PathBuf,
 }
 
 const MAX_SERVERS: usize = 3;
@@ -24,7 +24,7 @@ const MAX_SEARCH_CHARS: usize = 2048;
 
 impl Resolver {
     /// The resolv.conf of a Pod.
-    pub fn pod_config(&self, pod: &Pod) -> Result<DnsConfig> {
+    pub(crate) fn pod_config(&self, pod: &Pod) -> Result<DnsConfig> {
         let host_network = view::host_network(pod);
         let mut config = match spec(pod).dns_policy.as_deref() {
             Some("None") => DnsConfig::default(),
@@ -76,7 +76,7 @@ impl Resolver {
     }
 
     /// Host name and domain of a Pod.
-    pub fn hostname(&self, pod: &Pod) -> Result<(String, String)> {
+    pub(crate) fn hostname(&self, pod: &Pod) -> Result<(String, String)> {
         let spec = spec(pod);
         let check = |field: &str, value: &str, errors: Vec<String>| {
             if errors.is_empty() {
@@ -135,7 +135,7 @@ fn parse(text: &str) -> DnsConfig {
 }
 
 /// Writes the /etc/hosts that the containers of a Pod share.
-pub fn write_hosts(path: &Path, pod: &Pod, ips: &[String], hostname: &str, domain: &str) -> Result<()> {
+pub(crate) fn write_hosts(path: &Path, pod: &Pod, ips: &[String], hostname: &str, domain: &str) -> Result<()> {
     let mut text = if view::host_network(pod) {
         let node_hosts =
             std::fs::read_to_string("/etc/hosts").map_err(|error| Error::io("read", "/etc/hosts", error))?;

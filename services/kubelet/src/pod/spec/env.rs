@@ -12,24 +12,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-pub use crate::compat::pod_spec_env::*;
-
 /// Environment variables, sorted by name.
-pub type Env = BTreeMap<String, String>;
-
-/// Builds the environment without volumes, so a `fileKeyRef` cannot be resolved.
-pub async fn make(
-    pod: &Pod,
-    container: &Container,
-    downward_values: &DownwardValues,
-    objects: &dyn Objects,
-    services: &[Arc<Service>],
-) -> Result<Env> {
-    make_with_volumes(pod, container, downward_values, objects, services, &Volumes::new()).await
-}
+pub(crate) type Env = BTreeMap<String, String>;
 
 /// Builds the environment: `envFrom`, then `env`, then the Service variables that neither has set.
-pub async fn make_with_volumes(
+pub(crate) async fn make(
     pod: &Pod,
     container: &Container,
     downward_values: &DownwardValues,
@@ -83,7 +70,7 @@ pub async fn make_with_volumes(
 
 /// Prefetches the ConfigMaps and Secrets of all containers. Errors are reported later, when a container needs the
 /// object.
-pub async fn prefetch(pod: &Pod, objects: &dyn Objects) {
+pub(crate) async fn prefetch(pod: &Pod, objects: &dyn Objects) {
     let containers = || view::init_containers(pod).iter().chain(&view::spec(pod).containers);
     let env_from_sources = || containers().flat_map(|container| container.env_from.iter().flatten());
     let value_sources = || {
@@ -182,7 +169,7 @@ fn missing(key: &str, kind: &str, namespace: &str, name: &str) -> Error {
 }
 
 /// `NAME_SERVICE_HOST` and related variables, for the Services of the namespace and always for `default/kubernetes`.
-pub fn service_variables(services: &[Arc<Service>], namespace: &str, links: bool) -> Env {
+pub(crate) fn service_variables(services: &[Arc<Service>], namespace: &str, links: bool) -> Env {
     let mut selected: BTreeMap<&str, &Service> = BTreeMap::new();
     for service in services {
         let service_namespace = service.metadata.namespace.as_deref().unwrap_or_default();
@@ -229,7 +216,7 @@ fn env_name(name: &str) -> String {
 }
 
 /// Expands `$(NAME)` references in a command or its arguments.
-pub fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
+pub(crate) fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
     args.into_iter().flatten().map(|arg| expand(arg, |name| env.get(name).cloned())).collect()
 }
 

@@ -41,7 +41,15 @@ async fn env_for(container: serde_json::Value) -> Result<Env> {
             "spec": {"clusterIP": "None", "ports": [{"port": 1}]}})).unwrap()),
     ];
     let downward_values = DownwardValues { pod_ips: vec!["1.2.3.4".into()], ..DownwardValues::default() };
-    make(&pod, &pod.spec.as_ref().unwrap().containers[0], &downward_values, &FakeObjects, &services).await
+    make(
+        &pod,
+        &pod.spec.as_ref().unwrap().containers[0],
+        &downward_values,
+        &FakeObjects,
+        &services,
+        &Default::default(),
+    )
+    .await
 }
 
 #[tokio::test]

@@ -1,12 +1,10 @@
 //! Translates a Pod into the sandbox and container configs of the CRI.
 
-pub mod container;
-pub mod dns;
-pub mod env;
+pub(crate) mod container;
+pub(crate) mod dns;
+pub(crate) mod env;
 mod env_file;
-pub mod sandbox;
-pub mod security;
+pub(crate) mod sandbox;
+pub(crate) mod security;
 pub(crate) mod termination;
 pub(crate) mod user_namespace;
-
-pub use crate::model::downward;

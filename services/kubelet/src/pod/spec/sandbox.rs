@@ -10,26 +10,24 @@ use k8s_openapi::api::core::v1::Pod;
 use std::path::PathBuf;
 use trireme_proto::runtime::v1 as pb;
 
-pub use crate::compat::pod_spec_sandbox::*;
-
 /// The kernel's limit for a host name.
 const MAX_HOSTNAME_LEN: usize = 64;
 
 /// The node-specific settings of a sandbox.
 #[derive(Debug, Clone)]
-pub struct NodeSettings {
+pub(crate) struct NodeSettings {
     /// The Pod's log directory.
-    pub log_directory: PathBuf,
+    pub(crate) log_directory: PathBuf,
     /// The Pod's cgroup.
-    pub cgroup_parent: String,
+    pub(crate) cgroup_parent: String,
     /// The contents of resolv.conf.
-    pub dns: pb::DnsConfig,
+    pub(crate) dns: pb::DnsConfig,
     /// Host name within the Pod.
-    pub hostname: String,
+    pub(crate) hostname: String,
     /// Domain of the host name.
-    pub domain: String,
+    pub(crate) domain: String,
     /// The Pod's user namespace, if it has one.
-    pub user_namespace: Option<pb::UserNamespace>,
+    pub(crate) user_namespace: Option<pb::UserNamespace>,
 }
 
 /// The runtime handler of the Pod's RuntimeClass, or an empty string for the default.
@@ -41,7 +39,7 @@ pub(crate) async fn runtime_handler(objects: &dyn Objects, pod: &Pod) -> Result<
 }
 
 /// Builds the sandbox config of a Pod.
-pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSandboxConfig> {
+pub(crate) fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSandboxConfig> {
     let spec = spec(pod);
     let host_network = view::host_network(pod);
     let hostname = match spec.set_hostname_as_fqdn {
@@ -74,7 +72,7 @@ pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSan
         linux: Some(pb::LinuxPodSandboxConfig {
             cgroup_parent: node.cgroup_parent.clone(),
             security_context: Some(pb::LinuxSandboxSecurityContext {
-                namespace_options: Some(security::namespaces_with_userns(pod, node.user_namespace.as_ref())?),
+                namespace_options: Some(security::namespaces(pod, node.user_namespace.as_ref())?),
                 selinux_options: context.se_linux_options.map(security::selinux),
                 run_as_user: context.run_as_user.map(|value| pb::Int64Value { value }),
                 run_as_group: context.run_as_group.map(|value| pb::Int64Value { value }),

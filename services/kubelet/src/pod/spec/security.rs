@@ -8,20 +8,18 @@ use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile}
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
-pub use crate::compat::pod_spec_security::*;
-
 /// The default user of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ImageUser {
+pub(crate) struct ImageUser {
     /// The numeric user ID.
-    pub uid: Option<i64>,
+    pub(crate) uid: Option<i64>,
     /// The user name, if the user is not numeric.
-    pub name: String,
+    pub(crate) name: String,
 }
 
 impl ImageUser {
     /// An image without a user runs as root.
-    pub fn from_image(image: Option<&pb::Image>) -> Self {
+    pub(crate) fn from_image(image: Option<&pb::Image>) -> Self {
         match image {
             Some(pb::Image { uid: Some(uid), .. }) => Self { uid: Some(uid.value), name: String::new() },
             Some(image) if !image.username.is_empty() => Self { uid: None, name: image.username.clone() },
@@ -30,16 +28,11 @@ impl ImageUser {
     }
 }
 
-/// The namespaces of a Pod that has no user namespace.
-pub fn namespaces(pod: &Pod) -> Result<pb::NamespaceOption> {
-    namespaces_with_userns(pod, None)
-}
-
 /// The namespaces of a Pod's processes.
 ///
 /// A Pod with `hostUsers: false` must never run without its user namespace: admission allows it settings that would
 /// otherwise make it root on the node.
-pub(super) fn namespaces_with_userns(pod: &Pod, userns: Option<&pb::UserNamespace>) -> Result<pb::NamespaceOption> {
+pub(super) fn namespaces(pod: &Pod, userns: Option<&pb::UserNamespace>) -> Result<pb::NamespaceOption> {
     let spec = spec(pod);
     if view::has_user_namespace(pod) && userns.is_none() {
         return Err(user_namespace::unsupported(spec.runtime_class_name.as_deref().unwrap_or_default()));
@@ -59,13 +52,13 @@ pub(super) fn namespaces_with_userns(pod: &Pod, userns: Option<&pb::UserNamespac
 }
 
 /// The supplemental groups of all processes of a Pod.
-pub fn groups(pod: &Pod) -> Vec<i64> {
+pub(crate) fn groups(pod: &Pod) -> Vec<i64> {
     let Some(context) = &spec(pod).security_context else { return Vec::new() };
     context.fs_group.iter().chain(context.supplemental_groups.iter().flatten()).copied().collect()
 }
 
 /// Whether the groups in the image's /etc/group apply too (`Merge`) or not (`Strict`).
-pub fn groups_policy(pod: &Pod) -> pb::SupplementalGroupsPolicy {
+pub(crate) fn groups_policy(pod: &Pod) -> pb::SupplementalGroupsPolicy {
     let context = spec(pod).security_context.as_ref();
     match context.and_then(|context| context.supplemental_groups_policy.as_deref()) {
         Some("Strict") => pb::SupplementalGroupsPolicy::Strict,
@@ -75,7 +68,7 @@ pub fn groups_policy(pod: &Pod) -> pb::SupplementalGroupsPolicy {
 
 /// Whether any container of the Pod is privileged. Ephemeral ones count: the runtime checks the sandbox configuration
 /// that comes with each new container.
-pub fn has_privileged(pod: &Pod) -> bool {
+pub(crate) fn has_privileged(pod: &Pod) -> bool {
     let is_privileged =
         |container: &Container| container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);
     spec(pod)
@@ -129,7 +122,11 @@ fn apparmor(pod: &Pod, container: &Container) -> Result<(Option<pb::SecurityProf
 }
 
 /// Applies `recursiveReadOnly`. `mounts` must begin with the container's volumeMounts, in their order.
-pub fn apply_recursive_read_only(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
+pub(crate) fn apply_recursive_read_only(
+    container: &Container,
+    mounts: &mut [pb::Mount],
+    is_supported: bool,
+) -> Result<()> {
     for (requested, mount) in container.volume_mounts.iter().flatten().zip(mounts) {
         let mode = match requested.recursive_read_only.as_deref() {
             None | Some("" | "Disabled") => continue,
@@ -167,18 +164,8 @@ pub(super) fn selinux(options: SELinuxOptions) -> pb::SeLinuxOption {
     }
 }
 
-/// The security context of a container whose Pod has no user namespace.
-pub fn context(
-    pod: &Pod,
-    container: &Container,
-    user: &ImageUser,
-    root_dir: &Path,
-) -> Result<pb::LinuxContainerSecurityContext> {
-    context_with_userns(pod, container, user, root_dir, None)
-}
-
 /// The security context of a container. Its own settings override the Pod's, which override the image's.
-pub(super) fn context_with_userns(
+pub(super) fn context(
     pod: &Pod,
     container: &Container,
     user: &ImageUser,
@@ -210,7 +197,7 @@ pub(super) fn context_with_userns(
             ..Default::default()
         }),
         privileged,
-        namespace_options: Some(namespaces_with_userns(pod, userns)?),
+        namespace_options: Some(namespaces(pod, userns)?),
         selinux_options: container_context.se_linux_options.or(pod_context.se_linux_options).map(selinux),
         run_as_user: run_as_user.or(user.uid).map(|value| pb::Int64Value { value }),
         run_as_username: if run_as_user.is_none() { user.name.clone() } else { String::new() },
@@ -290,7 +277,7 @@ mod tests {
     }
 
     fn context_for(pod: &Pod, user: &ImageUser) -> Result<pb::LinuxContainerSecurityContext> {
-        context(pod, &pod.spec.as_ref().unwrap().containers[0], user, Path::new("/var/lib/kubelet"))
+        context(pod, &pod.spec.as_ref().unwrap().containers[0], user, Path::new("/var/lib/kubelet"), None)
     }
 
     #[test]
@@ -350,10 +337,10 @@ mod tests {
         let error = context_for(&unmasked, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
         assert_eq!(error, "can't set `spec.hostUsers: false`, runtime does not support user namespaces");
         unmasked.spec.as_mut().unwrap().runtime_class_name = Some("kata".into());
-        let error = namespaces(&unmasked).unwrap_err().to_string();
+        let error = namespaces(&unmasked, None).unwrap_err().to_string();
         assert!(error.contains("RuntimeClass handler \"kata\" does not support user namespaces"), "{error}");
         unmasked.spec.as_mut().unwrap().host_users = Some(true);
-        assert!(namespaces(&unmasked).is_ok());
+        assert!(namespaces(&unmasked, None).is_ok());
     }
 
     #[test]

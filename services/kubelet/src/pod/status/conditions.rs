@@ -7,7 +7,8 @@ use crate::pod::plan::{check_sandbox, resize, restart};
 use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
 
 /// Condition types that only the kubelet writes.
-pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
+pub(crate) const OWNED: [&str; 5] =
+    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
 
 /// Types that only the kubelet writes, and removes once a resize is done.
 pub(super) const RESIZE_TYPES: [&str; 2] = [resize::PENDING, resize::IN_PROGRESS];
@@ -36,7 +37,7 @@ impl ConditionState {
 }
 
 /// The conditions of a status whose containers and phase are filled in. Conditions of other components are preserved.
-pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
+pub(crate) fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
     let stored = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let mut conditions: Vec<PodCondition> =
         stored.into_iter().filter(|condition| !is_kubelet_owned(condition)).collect();

@@ -21,29 +21,29 @@ const RESTARTING_ALL: &str = "RestartingAllContainers";
 
 /// The inputs of a status.
 #[derive(Debug, Clone, Copy)]
-pub struct Inputs<'a> {
+pub(crate) struct Inputs<'a> {
     /// The Pod, with the status that is stored in the API.
-    pub pod: &'a Pod,
+    pub(crate) pod: &'a Pod,
     /// Its state in the runtime.
-    pub state: &'a PodState,
+    pub(crate) state: &'a PodState,
     /// The status reported last.
-    pub previous: &'a PodStatus,
+    pub(crate) previous: &'a PodStatus,
     /// Containers that could not be started, by name.
-    pub failures: &'a HashMap<String, StartFailure>,
+    pub(crate) failures: &'a HashMap<String, StartFailure>,
     /// The latest probe results.
-    pub probes: &'a Results,
+    pub(crate) probes: &'a Results,
     /// The Pod will not run again, regardless of its restart policy.
-    pub terminal: bool,
+    pub(crate) terminal: bool,
     /// Addresses of the node.
-    pub node_ips: &'a [String],
+    pub(crate) node_ips: &'a [String],
     /// Scheme of container ids.
-    pub runtime_name: &'a str,
+    pub(crate) runtime_name: &'a str,
     /// The time of conditions that change now.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
 /// Truncates a time to seconds, the precision of the API.
-pub fn truncate_to_seconds(at: Timestamp) -> Time {
+pub(crate) fn truncate_to_seconds(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
@@ -52,7 +52,7 @@ fn time_from_nanos(at: i64) -> Option<Time> {
 }
 
 /// Computes the status.
-pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
+pub(crate) fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let Inputs { pod, previous, .. } = *inputs;
     let mut status = PodStatus {
         qos_class: previous.qos_class.clone().or_else(|| Some(crate::model::qos::class(pod).to_string())),

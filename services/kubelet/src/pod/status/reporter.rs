@@ -21,18 +21,18 @@ use trireme_service::actor::{self, Address, Limits};
 
 /// The object that is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub(crate) struct Target {
     /// Its namespace.
-    pub namespace: String,
+    pub(crate) namespace: String,
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// Its UID, which guards against writing to another Pod with the same name.
-    pub uid: String,
+    pub(crate) uid: String,
 }
 
 impl Target {
     /// The Pod itself or its mirror Pod, or `None` if it has no object in the API.
-    pub fn for_pod(desired: &Desired) -> Option<Self> {
+    pub(crate) fn for_pod(desired: &Desired) -> Option<Self> {
         let pod = match &desired.mirror {
             Some(mirror) => mirror,
             None if view::is_static(&desired.pod) => return None,
@@ -50,19 +50,19 @@ impl Target {
 
 /// A status to be written.
 #[derive(Debug, Clone)]
-pub struct Report {
+pub(crate) struct Report {
     /// The object to write to.
-    pub target: Target,
+    pub(crate) target: Target,
     /// The status.
-    pub status: PodStatus,
+    pub(crate) status: PodStatus,
     /// The span of the sync that produced the status.
-    pub span: tracing::Span,
+    pub(crate) span: tracing::Span,
     /// The Pod has been removed from this node: delete it after its status is written.
-    pub delete: bool,
+    pub(crate) delete: bool,
     /// Where the outcome is recorded.
-    pub written: WriteTracker,
+    pub(crate) written: WriteTracker,
     /// The report's sequence number in `written`.
-    pub number: u64,
+    pub(crate) number: u64,
 }
 
 impl Message for Report {
@@ -71,13 +71,13 @@ impl Message for Report {
 
 /// The reporter's address. Without an API server, reports are discarded.
 #[derive(Clone)]
-pub struct Reporter {
+pub(crate) struct Reporter {
     address: Option<Address<Writer>>,
 }
 
 impl Reporter {
     /// Starts the reporter, which writes through `pods`.
-    pub fn start(pods: Option<Arc<dyn Pods>>) -> Self {
+    pub(crate) fn start(pods: Option<Arc<dyn Pods>>) -> Self {
         let address = pods.map(|pods| {
             let limits = Limits { mailbox: 4096, ..Limits::default() };
             actor::spawn("status reporter", move || Writer { pods: pods.clone(), slots: HashMap::new() }, limits)
@@ -86,7 +86,7 @@ impl Reporter {
     }
 
     /// Queues a report. It replaces an earlier one for the same Pod that has not been written yet.
-    pub fn send(&self, report: Report) {
+    pub(crate) fn send(&self, report: Report) {
         let Some(address) = &self.address else { return };
         let (written, number) = (report.written.clone(), report.number);
         if let Err(error) = address.try_send(report) {
@@ -160,9 +160,7 @@ async fn try_until_done(pods: &dyn Pods, report: &Report) -> Option<i64> {
         match write_once(pods, report).await {
             Ok(revision) => return Some(revision),
             // A Pod that was deleted or replaced needs no status.
-            Err(Error::NotFound(_)) => return None,
-            Err(Error::Conflict(error)) if error.contains("UID") => return None,
-            Err(Error::Refused(error)) if error.contains("metadata.uid") => return None,
+            Err(Error::NotFound(_) | Error::Replaced(_)) => return None,
             Err(Error::Refused(error)) => {
                 tracing::error!(error, pod = report.target.name, "API server rejected Pod status");
                 return None;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// Shared by a worker and the reporter. Reports are numbered, and settling one also settles those that it replaced.
 #[derive(Debug, Clone, Default)]
-pub struct WriteTracker(Arc<Counters>);
+pub(crate) struct WriteTracker(Arc<Counters>);
 
 #[derive(Debug, Default)]
 struct Counters {
@@ -16,18 +16,18 @@ struct Counters {
 
 impl WriteTracker {
     /// The number of a report that is about to be sent.
-    pub fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         self.0.sent.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Marks a report as written at a revision, or as abandoned.
-    pub fn mark_finished(&self, number: u64, revision: Option<i64>) {
+    pub(crate) fn mark_finished(&self, number: u64, revision: Option<i64>) {
         self.0.revision.fetch_max(revision.unwrap_or_default(), Ordering::Relaxed);
         self.0.settled.fetch_max(number, Ordering::Release);
     }
 
     /// Whether this revision includes every report, so that any difference in it comes from another client.
-    pub fn is_included_in(&self, revision: i64) -> bool {
+    pub(crate) fn is_included_in(&self, revision: i64) -> bool {
         let settled = self.0.settled.load(Ordering::Acquire);
         settled >= self.0.sent.load(Ordering::Relaxed) && revision >= self.0.revision.load(Ordering::Relaxed)
     }

@@ -34,7 +34,7 @@ impl Plugin for FilePlugin {
             pod: request.pod,
             downward_values: request.downward_values,
             objects: request.objects,
-            credentials: request.credentials.as_deref_mut(),
+            credentials: request.credentials,
             volume: &volume.name,
         };
         let payload = match (self, volume) {

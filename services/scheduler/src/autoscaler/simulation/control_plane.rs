@@ -191,7 +191,6 @@ impl World {
                     }
                     // The node was not Ready when the plan was made.
                     Step::Remove(node) => self.remove_node(name(node)),
-                    other => panic!("unknown step {other:?}"),
                 }
             }
         }
@@ -215,7 +214,6 @@ impl World {
             Next::Remove => self.remove_node(node),
             // Time has jumped, and the kubelets have not run yet.
             Next::Stuck(_) => {}
-            other => panic!("unknown step {other:?}"),
         }
     }
 

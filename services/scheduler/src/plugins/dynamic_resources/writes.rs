@@ -11,9 +11,9 @@ use k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, Pod};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimStatus};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use trireme_client::backoff::Backoff;
 use trireme_client::{Api, Client, DeleteParams, Error, Object as _, ObjectKey, Patch, PatchParams, PostParams};
 use trireme_machinery::status::Status;
+use trireme_service::backoff::Backoff;
 
 use super::is_reserved_for;
 use crate::devices::{allocation, consumers, results};

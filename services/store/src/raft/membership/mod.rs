@@ -19,7 +19,6 @@ use trireme_proto::raft::v1 as pb;
 
 pub(crate) use rules::{ClusterConfig, MemberChange};
 
-use super::discovery::Probe;
 use super::network::was_not_sent;
 use super::types::{Member, StoredMembership, stored_membership_from_proto};
 use super::{Node, REQUEST_TIMEOUT};
@@ -93,7 +92,6 @@ impl Node {
             Err(status) if status.code() == Code::FailedPrecondition || was_not_sent(&status) => {
                 return Err(Error::NotLeader);
             }
-            Err(status) if status.code() == Code::Unimplemented => return Err(Error::NotCapable),
             Err(_) => return Err(Error::LeaderFailed),
         };
         if response.error != 0 {
@@ -174,11 +172,7 @@ impl Node {
         if id == self.id() {
             return true;
         }
-        match self.0.peers.probe(id, member).await {
-            Probe::Reported(report) => report.identity.member_id == id && report.can_vote,
-            Probe::Legacy => true,
-            Probe::Unreachable(_) => false,
-        }
+        self.0.peers.probe(id, member).await.is_ok_and(|report| report.identity.member_id == id && report.can_vote)
     }
 
     /// Whether a member receives the leader's current log within an election timeout.

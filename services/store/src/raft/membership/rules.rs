@@ -19,9 +19,9 @@ pub(crate) enum MemberChange {
 /// The cluster configuration: the members and their roles.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterConfig {
-    pub members: BTreeMap<u64, Member>,
+    pub(crate) members: BTreeMap<u64, Member>,
     /// The members that count towards a quorum now.
-    pub voters: BTreeSet<u64>,
+    pub(crate) voters: BTreeSet<u64>,
 }
 
 impl ClusterConfig {

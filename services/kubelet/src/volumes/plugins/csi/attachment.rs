@@ -1,7 +1,7 @@
 //! Waiting for the attach/detach controller and the driver's attacher.
 
 use super::spec::Parameters;
-use crate::csi::{ATTACH_LIMIT, Csi};
+use crate::csi::Csi;
 use crate::error::{Error, Result};
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
@@ -46,7 +46,7 @@ async fn check(
     let code = attachment.status.as_ref().and_then(|status| status.attach_error.as_ref()?.error_code);
     if has_dynamic_limit && code == Some(tonic::Code::ResourceExhausted.into()) {
         csi.refresh_limits();
-        return Err(Error::Pod(ATTACH_LIMIT.to_owned()));
+        return Err(Error::AttachLimit);
     }
     let is_detaching = attachment.metadata.deletion_timestamp.is_some();
     let Some(status) = attachment.status.filter(|status| status.attached && !is_detaching) else { return Ok(None) };

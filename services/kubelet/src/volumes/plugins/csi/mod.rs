@@ -110,9 +110,9 @@ async fn read_secret(reference: Option<&SecretReference>, request: &Request<'_>)
 
 /// The Pod's tokens as a JSON object by audience, if the driver requests any.
 async fn tokens(token_requests: &[TokenRequest], request: &mut Request<'_>) -> Result<Option<String>> {
-    let Some(credentials) = request.credentials.as_deref_mut().filter(|_| !token_requests.is_empty()) else {
+    if token_requests.is_empty() {
         return Ok(None);
-    };
+    }
     let mut tokens = json!({});
     for TokenRequest { audience, expiration_seconds } in token_requests {
         let projection = ServiceAccountTokenProjection {
@@ -120,8 +120,9 @@ async fn tokens(token_requests: &[TokenRequest], request: &mut Request<'_>) -> R
             expiration_seconds: *expiration_seconds,
             ..ServiceAccountTokenProjection::default()
         };
-        let token = credentials.tokens.get(request.pod, &projection, request.objects).await?;
-        tokens[audience] = json!({"token": token, "expirationTimestamp": credentials.tokens.expiry(&projection)});
+        let token = request.credentials.tokens.get(request.pod, &projection, request.objects).await?;
+        tokens[audience] =
+            json!({"token": token, "expirationTimestamp": request.credentials.tokens.expiry(&projection)});
     }
     Ok(Some(tokens.to_string()))
 }

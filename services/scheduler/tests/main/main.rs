@@ -1,5 +1,0 @@
-//! Integration tests of the scheduler.
-
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests fail by panicking")]
-
-mod scenarios;
