@@ -88,7 +88,10 @@ fn every_earlier_releases_files_are_known() {
             let name = kept.path.strip_prefix(state.root()).unwrap().to_str().unwrap();
             name.contains('/') || crate::state::foreign::own_entries().any(|own| own == name)
         });
-        assert_eq!(kept, [], "{archive}");
+        let kept = Vec::from_iter(kept.iter().map(|kept| kept.path.file_name().unwrap()));
+        // The user of this cluster has supplied keys.
+        let expected: &[&str] = if archive.contains("27e3571b") { &["ca.crt", "ca.key", "sa.key"] } else { &[] };
+        assert_eq!(kept, expected, "{archive}");
     }
 }
 
