@@ -53,10 +53,6 @@ impl Requests {
         InProgress(self.clone())
     }
 
-    pub(crate) fn in_progress(&self) -> u64 {
-        self.0.started.get() - self.0.finished.get()
-    }
-
     /// The number of requests so far, unless one is in progress.
     fn count_if_idle(&self) -> Option<u64> {
         Some(self.0.started.get()).filter(|started| *started == self.0.finished.get())

@@ -141,7 +141,7 @@ fn serve_boxed(
                     data.insert(goaway_handle);
                 }
                 let streams = io.stream().get_ref();
-                if let Some(requests) = io.stream().requests().or_else(|| streams.requests()) {
+                if let Some(requests) = io.stream().requests() {
                     data.insert(requests);
                 }
                 data.insert(streams.get_ref().backlog());

@@ -3,8 +3,8 @@
 //! The limit is added to the server's first SETTINGS frame, so that clients wait or open another connection. A client
 //! that exceeds it anyway is disconnected. At shutdown, the connection is closed as soon as it has no open stream.
 //!
-//! Actix keeps handling a request whose stream was reset, so a client could evade that limit by resetting each stream
-//! (CVE-2023-44487). The requests in progress therefore have a limit too.
+//! Actix drops the handler of a stream that was reset, so a client cannot evade the limit by resetting each stream
+//! (CVE-2023-44487).
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -17,13 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::close::Close;
 use crate::frames::{FRAME_HEADER_LEN, Position};
-use crate::head_timeout::Requests;
 use crate::resets::ResetPacer;
 
 /// The default of kube-apiserver's `--http2-max-streams-per-connection`.
 const MAX_STREAMS: u32 = 1000;
-/// Includes the requests of streams that were reset. Go's server runs `MAX_STREAMS` and queues four times as many.
-const MAX_REQUESTS: u64 = 5 * MAX_STREAMS as u64;
 /// The identifier of `SETTINGS_MAX_CONCURRENT_STREAMS` (RFC 9113, 6.5.2).
 const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
 const SETTING_LEN: u32 = 6;
@@ -48,7 +45,6 @@ struct State {
     /// The streams that were neither reset nor completely responded to.
     open: BTreeSet<u32>,
     last_stream: u32,
-    requests: Requests,
     pacer: ResetPacer,
     /// Completes when the server starts to shut down.
     shutdown: Fuse<LocalBoxFuture<'static, ()>>,
@@ -65,7 +61,6 @@ impl<S> TrackedStreams<S> {
             settings_written: Some(0),
             open: BTreeSet::new(),
             last_stream: 0,
-            requests: Requests::default(),
             pacer: ResetPacer::new(),
             shutdown: shutdown.boxed_local().fuse(),
             close: None,
@@ -75,11 +70,6 @@ impl<S> TrackedStreams<S> {
 
     pub(crate) fn get_ref(&self) -> &S {
         &self.stream
-    }
-
-    /// The handle that the server reports HTTP/2 requests to.
-    pub(crate) fn requests(&self) -> Option<Requests> {
-        self.state.as_ref().map(|state| state.requests.clone())
     }
 
     /// Output after the start of the close is discarded, since an error would end the connection early.
@@ -206,7 +196,7 @@ impl State {
                 RST_STREAM => _ = self.open.remove(&frame.stream),
                 _ => {}
             }
-            if self.open.len() > MAX_STREAMS as usize || self.requests.in_progress() > MAX_REQUESTS {
+            if self.open.len() > MAX_STREAMS as usize {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "too many concurrent streams"));
             }
         }

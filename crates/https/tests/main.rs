@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
@@ -26,6 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The data stored for a connection.
 struct Port(u16);
 
+thread_local! {
+    /// Each request that never ends holds a reference, on the one thread of its server.
+    static ENDLESS: Rc<()> = Rc::default();
+}
+
 /// Responds with a description of the request. After an upgrade, echoes what the client sends.
 async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
     match Upgrade::requested(&http) {
@@ -33,7 +39,13 @@ async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
             HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(futures::stream::once(count(body)))
         }
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
-        None if http.path() == "/" => std::future::pending().await,
+        None if http.path() == "/" => {
+            let _reference = ENDLESS.with(Rc::clone);
+            std::future::pending().await
+        }
+        None if http.path() == "/endless" => {
+            HttpResponse::Ok().body(format!("<{} endless>", ENDLESS.with(Rc::strong_count) - 1))
+        }
         None if http.path() == "/echo" => HttpResponse::Ok().streaming(body),
         None if http.path() == "/target" => {
             let groups = Vec::from_iter(http.headers().get_all("group").map(|value| value.to_str().unwrap()));
@@ -379,21 +391,29 @@ fn resetting_streams_does_not_evade_the_limit() {
         let frame = |kind: u8, flags: u8, n: u32, body: &[u8]| {
             [&[0, 0, body.len() as u8, kind, flags][..], &(2 * n + 1).to_be_bytes(), body].concat()
         };
-        // Starts 900 requests that never end, and resets them after the response to one more.
-        let mut round = async |first: u32| {
-            let endless = (first..first + 900).flat_map(|n| frame(1, 5, n, b"\x82\x87\x84\x01\x01a"));
-            let last = frame(1, 5, first + 900, b"\x82\x87\x04\x02/a\x01\x01a");
-            client.write_all(&Vec::from_iter(endless.chain(last))).await?;
+        // Starts requests that never end, and resets them. Returns whether any was in progress before the resets.
+        let mut round = async |first: u32, count: u32| {
+            let endless = (first..first + count).flat_map(|n| frame(1, 5, n, b"\x82\x87\x84\x01\x01a"));
+            let last = frame(1, 5, first + count, b"\x82\x87\x04\x08/endless\x01\x01a");
+            client.write_all(&Vec::from_iter(endless.chain(last))).await.unwrap();
             let mut received = Vec::new();
-            while !received.ends_with(b"GET /a") {
-                received.push(client.read_u8().await?);
+            while !received.ends_with(b" endless>") {
+                received.push(client.read_u8().await.unwrap());
             }
-            client.write_all(&Vec::from_iter((first..first + 900).flat_map(|n| frame(3, 0, n, &[0, 0, 0, 8])))).await
+            let resets = (first..first + count).flat_map(|n| frame(3, 0, n, &[0, 0, 0, 8]));
+            client.write_all(&Vec::from_iter(resets)).await.unwrap();
+            !received.ends_with(b"<0 endless>")
         };
-        for index in 0..5 {
-            round(index * 1000).await.unwrap();
+        for index in 0..7 {
+            assert!(round(index * 1000, 900).await);
         }
-        assert!(round(5000).await.is_err() || round(6000).await.is_err(), "6,300 requests are in progress");
+
+        // The test times out if the handlers stay.
+        let mut stream = 7000;
+        while round(stream, 0).await {
+            stream += 1;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     });
 }
 

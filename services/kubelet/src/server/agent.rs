@@ -6,6 +6,7 @@
 use std::io::{self, Read as _, Seek as _};
 use std::process::Stdio;
 
+use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures::StreamExt as _;
 use tokio::io::AsyncWriteExt as _;
@@ -30,7 +31,7 @@ pub(super) async fn request(
     let parent = trireme_telemetry::http::extract_actix(request.headers()).map(|parent| parent.to_string());
     let mut command = Command::new(binary);
     command.args(arguments).arg(format!("--request={name}")).env("TRACEPARENT", parent.unwrap_or_default());
-    match run(&mut command, body).await {
+    match run_detached(command, body.into_inner()).await {
         Ok((has_succeeded, output)) => text_response(if has_succeeded { 200 } else { 500 }, output),
         Err(error) => text_response(500, format!("failed to run {binary}: {error}\n")),
     }
@@ -42,7 +43,13 @@ fn is_operator(caller: Option<&Caller>) -> bool {
     caller.is_some_and(|caller| caller.name == common_name && organization.is_some_and(|o| caller.groups.contains(&o)))
 }
 
-async fn run(command: &mut Command, mut body: web::Payload) -> io::Result<(bool, String)> {
+/// Actix drops a handler whose client has left. That would close the command's input as if the body were complete, so the
+/// command runs in a task of its own, which sees the body's error.
+async fn run_detached(command: Command, body: Payload) -> io::Result<(bool, String)> {
+    actix_web::rt::spawn(run(command, body)).await?
+}
+
+async fn run(mut command: Command, mut body: Payload) -> io::Result<(bool, String)> {
     // The command may restart the kubelet, which would break a pipe.
     let mut output = tempfile::tempfile()?;
     let mut child = command.stdin(Stdio::piped()).stdout(output.try_clone()?).process_group(0).spawn()?;
@@ -64,6 +71,8 @@ async fn run(command: &mut Command, mut body: web::Payload) -> io::Result<(bool,
 
 #[cfg(test)]
 mod tests {
+    use trireme_testkit::poll;
+
     use super::*;
 
     #[test]
@@ -75,5 +84,26 @@ mod tests {
         assert!(passes("trireme:operator", "system:masters"));
         assert!(!passes("kube-apiserver-kubelet-client", "system:masters"));
         assert!(!passes("trireme:operator", "system:authenticated") && !is_operator(None));
+    }
+
+    #[actix_web::test]
+    async fn a_command_does_not_finish_with_the_body_of_a_client_that_has_left() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo $$ >pid; cat >body; touch finished"]).current_dir(&directory);
+        let read = |name| std::fs::read_to_string(directory.path().join(name)).unwrap_or_default();
+        let (chunks, body) = futures::channel::mpsc::unbounded();
+        chunks.unbounded_send(Ok(web::Bytes::from("part"))).unwrap();
+
+        // The handler is dropped in the middle of the body.
+        tokio::select! {
+            result = run_detached(command, Payload::from(body.boxed_local())) => panic!("{result:?}"),
+            received = poll::until_true("the first part", || read("body") == "part") => received.unwrap(),
+        }
+        let _ = chunks.unbounded_send(Err(actix_web::error::PayloadError::Incomplete(None)));
+
+        let process = std::path::Path::new("/proc").join(read("pid").trim());
+        poll::until_true("the command exits", || !process.exists()).await.unwrap();
+        assert!(!directory.path().join("finished").exists());
     }
 }
