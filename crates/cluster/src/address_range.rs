@@ -1,52 +1,46 @@
 //! Consecutive IPv4 addresses, such as the pool of load balancers.
 
-use std::{fmt, net::Ipv4Addr};
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
-use trireme_machinery::cidr::Cidr;
+use trireme_machinery::cidr;
 
 /// An IPv4 network in CIDR notation, or an inclusive range such as `192.0.2.200-192.0.2.220` or `192.0.2.200-220`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct AddressRange {
-    network: Cidr,
-    /// The first and the last address, unless the range was written as a CIDR.
-    bounds: Option<(Ipv4Addr, Ipv4Addr)>,
+    first: Ipv4Addr,
+    last: Ipv4Addr,
+    /// The prefix length, if the range was written as a CIDR.
+    bits: Option<u8>,
 }
 
 impl AddressRange {
-    /// The smallest network that contains the range. It may have further addresses, unless the range is a CIDR.
-    #[cfg(test)]
-    fn cidr(self) -> Cidr {
-        self.network
-    }
-
     /// The lowest address.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {
-        self.bounds.map_or(self.network.first(), |(first, _)| first)
+        self.first
     }
 
     /// Whether the address is in the range.
     #[must_use]
     pub fn contains(self, address: Ipv4Addr) -> bool {
-        (self.first()..=self.last()).contains(&address)
-    }
-
-    fn last(self) -> Ipv4Addr {
-        self.bounds.map_or(self.network.last(), |(_, last)| last)
+        (self.first..=self.last).contains(&address)
     }
 
     /// The number of addresses.
     pub(crate) fn size(self) -> u64 {
-        u64::from(self.last().to_bits() - self.first().to_bits()) + 1
+        u64::from(self.last.to_bits() - self.first.to_bits()) + 1
     }
 
     /// Whether it shares an address with the network.
     pub(crate) fn overlaps(self, other: IpNet) -> bool {
-        matches!(other, IpNet::V4(other) if other.network() <= self.last() && self.first() <= other.broadcast())
+        matches!(other, IpNet::V4(other) if other.network() <= self.last && self.first <= other.broadcast())
     }
 }
 
@@ -62,16 +56,16 @@ impl TryFrom<String> for AddressRange {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        if let Ok(network) = text.parse() {
-            return Ok(Self { network, bounds: None });
+        if let Some((IpAddr::V4(address), bits)) = cidr::parse(&text) {
+            let network = Ipv4Net::new_assert(address, bits);
+            return Ok(Self { first: network.network(), last: network.broadcast(), bits: Some(bits) });
         }
         let usage = "expected an IPv4 range, such as 192.0.2.200/29 or 192.0.2.200-192.0.2.220";
         let (first, last) = parse_bounds(&text).ok_or(usage)?;
         if last < first {
             return Err("the range ends before it starts".to_owned());
         }
-        let common_bits = (first.to_bits() ^ last.to_bits()).leading_zeros();
-        Ok(Self { network: format!("{first}/{common_bits}").parse()?, bounds: Some((first, last)) })
+        Ok(Self { first, last, bits: None })
     }
 }
 
@@ -83,9 +77,9 @@ impl From<AddressRange> for String {
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.bounds {
-            Some((first, last)) => write!(f, "{first}-{last}"),
-            None => self.network.fmt(f),
+        match self.bits {
+            Some(bits) => write!(f, "{}/{bits}", self.first),
+            None => write!(f, "{}-{}", self.first, self.last),
         }
     }
 }
@@ -99,18 +93,18 @@ mod tests {
     }
 
     #[test]
-    fn every_form_has_one_text_and_a_covering_network() {
-        for (text, canonical, network, size) in [
-            ("192.0.2.203/29", "192.0.2.200/29", "192.0.2.200/29", 8),
-            ("192.0.2.200-192.0.2.220", "192.0.2.200-192.0.2.220", "192.0.2.192/27", 21),
-            ("192.0.2.200-220", "192.0.2.200-192.0.2.220", "192.0.2.192/27", 21),
-            ("192.0.2.200 - .220", "192.0.2.200-192.0.2.220", "192.0.2.192/27", 21),
-            ("192.0.2.7-7", "192.0.2.7-192.0.2.7", "192.0.2.7/32", 1),
-            ("10.0.0.250-10.0.1.5", "10.0.0.250-10.0.1.5", "10.0.0.0/23", 12),
-            ("0.0.0.0-255.255.255.255", "0.0.0.0-255.255.255.255", "0.0.0.0/0", 1 << 32),
+    fn every_form_has_one_text() {
+        for (text, canonical, size) in [
+            ("192.0.2.203/29", "192.0.2.200/29", 8),
+            ("192.0.2.200-192.0.2.220", "192.0.2.200-192.0.2.220", 21),
+            ("192.0.2.200-220", "192.0.2.200-192.0.2.220", 21),
+            ("192.0.2.200 - .220", "192.0.2.200-192.0.2.220", 21),
+            ("192.0.2.7-7", "192.0.2.7-192.0.2.7", 1),
+            ("10.0.0.250-10.0.1.5", "10.0.0.250-10.0.1.5", 12),
+            ("0.0.0.0-255.255.255.255", "0.0.0.0-255.255.255.255", 1 << 32),
         ] {
             let range = parse(text).unwrap();
-            assert_eq!([range.to_string(), range.cidr().to_string()], [canonical, network]);
+            assert_eq!(range.to_string(), canonical);
             assert_eq!((range.size(), parse(canonical)), (size, Ok(range)));
         }
     }

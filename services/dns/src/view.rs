@@ -140,7 +140,6 @@ impl Informers {
 impl ClusterState {
     /// A static state with these objects, for tests.
     #[cfg(test)]
-    #[must_use]
     pub(crate) fn of(
         services: Vec<Service>,
         slices: Vec<EndpointSlice>,

@@ -58,7 +58,6 @@ impl Agent {
 
     /// Replaces the store of Nodes. For tests, whose stores are immutable.
     #[cfg(test)]
-    #[must_use]
     pub(crate) fn with_nodes(self, nodes: Store<Node>) -> Self {
         Self { nodes, ..self }
     }

@@ -23,8 +23,12 @@ use trireme_service::actor::{self, Address, Limits, Timer};
 use crate::actor::{SyncActor, SyncRules, VerifyRules};
 use crate::catalog::Catalog;
 use crate::programming_latency::ProgrammingLatency;
-use crate::sync::{Progress, Syncer, retry_backoff};
+use crate::sync::{Progress, Syncer};
 use crate::tamper::TamperWatch;
+
+/// The delays between failed syncs.
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Keeps the proxy from fighting at full speed with a process that keeps changing the rules.
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
@@ -156,7 +160,11 @@ impl Scheduler {
         self.dependencies.progress.mark_queued();
         self.pending.get_or_insert_with(|| {
             self.sync_timer.set(Some(self.last_sync + delay));
-            Pending { triggers: Triggers::default(), rewrite: false, backoff: retry_backoff() }
+            Pending {
+                triggers: Triggers::default(),
+                rewrite: false,
+                backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF).with_jitter(0.0),
+            }
         })
     }
 

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 use trireme_client::trigger::{HandledIntents, parent};
 use trireme_client::{ObjectKey, Store, Triggers};
-use trireme_service::Backoff;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::catalog::Catalog;
@@ -22,9 +21,6 @@ use crate::health_check::HealthChecks;
 use crate::model::NodeView;
 use crate::plan::RuleOptions;
 use crate::{Error, Mode};
-
-const MIN_BACKOFF: Duration = Duration::from_millis(500);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The objects that determine the rules.
 #[derive(Clone, Debug)]
@@ -158,7 +154,6 @@ impl Syncer {
 
     /// Replaces the stores. For tests, whose stores are immutable.
     #[cfg(test)]
-    #[must_use]
     pub(crate) fn with_stores(self, stores: Stores) -> Self {
         Self { stores, ..self }
     }
@@ -365,9 +360,4 @@ impl Syncer {
             self.health_checks.send_if_modified(|checks| changes.apply(checks));
         }
     }
-}
-
-/// The delays between failed syncs.
-pub(crate) fn retry_backoff() -> Backoff {
-    Backoff::new(MIN_BACKOFF, MAX_BACKOFF).with_jitter(0.0)
 }

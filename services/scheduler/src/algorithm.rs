@@ -57,7 +57,7 @@ pub(crate) fn filter<'a>(
     input: SchedulingInput<'a>,
     start: &mut usize,
 ) -> Result<Feasible<'a>, Box<Unschedulable>> {
-    CycleState::new(profile, input)?.filter(start)
+    CycleState::new(profile, input)?.filter(&mut NodeResults::default(), start)
 }
 
 /// The state that the filter plugins have computed for one attempt to schedule a Pod.
@@ -108,15 +108,9 @@ impl<'a> CycleState<'a> {
         Ok(state)
     }
 
-    /// Like [`Self::filter_with_cache`], without earlier results.
-    #[cfg(test)]
-    pub(crate) fn filter(&self, start: &mut usize) -> Result<Feasible<'a>, Box<Unschedulable>> {
-        self.filter_with_cache(&mut NodeResults::default(), start)
-    }
-
     /// Finds the nodes that the Pod can run on, with the results of earlier Pods of the same signature. The search begins
     /// at `start`, and advances it when only part of a large cluster is evaluated, so that all nodes get a turn.
-    pub(crate) fn filter_with_cache(
+    pub(crate) fn filter(
         &self,
         results: &mut NodeResults,
         start: &mut usize,

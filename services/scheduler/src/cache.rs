@@ -157,16 +157,6 @@ impl Cache {
         self.snapshot.devices_mut()
     }
 
-    /// A copy of the snapshot that [`Self::with_snapshot_for`] shows.
-    #[cfg(test)]
-    pub(crate) fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
-        let mut snapshot = self.snapshot();
-        for (other, node) in self.nominated_ahead_of(pod) {
-            snapshot.add_pod(&node, &other);
-        }
-        snapshot
-    }
-
     /// Calls `read` with a snapshot in which nominated Pods of equal or higher priority count against their nodes.
     pub(crate) fn with_snapshot_for<T>(&mut self, pod: &PodInfo, read: impl FnOnce(&Snapshot) -> T) -> T {
         let nominated = self.nominated_ahead_of(pod);
@@ -248,8 +238,8 @@ mod tests {
         let mut cache = Cache::default();
         cache.set_node(node("n1").build());
         cache.nominate(pod("high").cpu("3").priority(9).info(), "n1");
-        let used = |name: &str, priority| {
-            let snapshot = cache.snapshot_for(&pod(name).priority(priority).info());
+        let mut used = |name: &str, priority| {
+            let snapshot = cache.with_snapshot_for(&pod(name).priority(priority).info(), Clone::clone);
             snapshot.node("n1").unwrap().requested().milli_cpu
         };
         assert_eq!(used("low", 1), 3000);

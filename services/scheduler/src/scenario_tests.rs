@@ -294,7 +294,7 @@ impl Simulation {
         &mut self,
         pod: &PodInfo,
     ) -> Result<String, (String, BTreeSet<&'static str>, Option<(String, Vec<String>)>)> {
-        let snapshot = self.cache.snapshot_for(pod);
+        let snapshot = self.cache.with_snapshot_for(pod, Clone::clone);
         let replicas = Selector::everything();
         let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
         match algorithm::filter(&self.profile, input, &mut 0) {

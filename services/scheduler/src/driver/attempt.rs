@@ -190,7 +190,7 @@ fn filter<'a>(
     // A plugin can rule out every node before any is checked, and then no preemption helps.
     let state = CycleState::new(profile, input).map_err(|why| NoNode::Unschedulable(why, Remedy::None))?;
 
-    let searched = state.filter_with_cache(results, start);
+    let searched = state.filter(results, start);
     if let Some(error) = state.error() {
         return Err(NoNode::Error(error));
     }

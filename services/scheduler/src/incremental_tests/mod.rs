@@ -168,7 +168,7 @@ fn outcome(
     results: &mut NodeResults,
 ) -> Result<Vec<(String, i64)>, String> {
     let state = CycleState::new(profile, input).unwrap();
-    let feasible = state.filter_with_cache(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
+    let feasible = state.filter(results, &mut 0).map_err(|diagnosis| diagnosis.to_string())?.nodes;
     let totals = algorithm::total_scores(results, profile, input, &feasible);
     Ok(feasible.iter().map(|node| node.name().to_owned()).zip(totals).collect())
 }

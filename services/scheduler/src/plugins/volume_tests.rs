@@ -57,7 +57,9 @@ impl Fixture {
         let (profile, snapshot, replicas) = (Profile::default(), self.0.snapshot(), Selector::nothing());
         let input = SchedulingInput { pod, snapshot: &snapshot, replicas: &replicas };
         let state = CycleState::new(&profile, input).map_err(|diagnosis| diagnosis.refusal.unwrap())?;
-        let feasible = state.filter(&mut 0).map_err(|diagnosis| diagnosis.rejections["a"].reasons.join(", "))?;
+        let feasible = state
+            .filter(&mut Default::default(), &mut 0)
+            .map_err(|diagnosis| diagnosis.rejections["a"].reasons.join(", "))?;
         let node = algorithm::score(&profile, input, &feasible.nodes, &mut First);
         let reservations = state.reservations(node);
         self.0.assume(pod.clone(), node.name());

@@ -45,7 +45,9 @@ fn schedule(cache: &mut Cache, pod: PodBuilder) -> Result<(String, Reservations)
     let (node, reservations) = cache.with_snapshot_for(&pod, |snapshot| {
         let input = SchedulingInput { pod: &pod, snapshot, replicas };
         let state = CycleState::new(&profile, input).map_err(|why| (why.refusal.unwrap(), false))?;
-        let feasible = state.filter(&mut 0).map_err(|why| (why.to_string(), state.post_filter().is_some()));
+        let feasible = state
+            .filter(&mut Default::default(), &mut 0)
+            .map_err(|why| (why.to_string(), state.post_filter().is_some()));
         state.error().map_or(Ok(()), |error| Err((error, false)))?;
         let node = algorithm::score(&profile, input, &feasible?.nodes, &mut First);
         Ok::<_, (String, bool)>((node.name().to_owned(), state.reservations(node)))
