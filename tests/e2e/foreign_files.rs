@@ -8,6 +8,7 @@ use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use crate::{
     host::{hide_directory, sh},
+    node_pools::with_node,
     rootless::Host,
     support::debug_binary,
 };
@@ -71,15 +72,10 @@ const STEPS: [&str; 15] = [
     "KUBECONFIG=$PWD/merged t kubeconfig --merge; $T pki --dir outside",
     // A mount inside a volume prevents the deletion, and even the stop.
     "refused t delete --yes; refused $T delete --state-dir occupied --yes; refused t leave; kubectl get namespaces",
-    // The directory of a pool's node is deleted with it. Only root can mount a disk there.
-    r#"[ ! -d $S/rootless ] || exit 0
-       request() { $S/libexec/trireme-agent --request=$1-node --state-dir $S; }
-       create() { echo "{\"name\": \"$1\", \"resources\": {}}" | request create; }
-       create pooled; mkdir $S/nodes/101/disk; mount -t tmpfs pool-disk $S/nodes/101/disk; touch $S/nodes/101/disk/rows
-       printf pooled | request delete; test -e $S/nodes/pooled-disks/disk/rows
-       umount $S/nodes/pooled-disks/disk; rmdir $S/nodes/pooled-disks/disk
-       create plain; touch $S/nodes/101/rows; printf plain | request delete; rm $S/nodes/plain-files/rows"#,
+    POOL_NODES,
 ];
+/// Stands for [`delete_pool_nodes`], which no command can do.
+const POOL_NODES: &str = "pool nodes";
 /// A Pod gives the cluster every kind of file that a node has.
 const RUN_POD: &str = "$T image export images; t image load images/echo.tar
     kubectl apply -f ../../application.yaml; kubectl rollout status deployment/echo --timeout 160s";
@@ -172,6 +168,18 @@ impl Drop for Project {
     }
 }
 
+/// The directory of a pool's node is deleted with it. Only root can mount a disk there.
+fn delete_pool_nodes(project: &Project) -> anyhow::Result<String> {
+    if project.user == User::Ordinary {
+        return Ok(String::new());
+    }
+    let state = project.run("printf %s $S")?;
+    let mount = "cd $S/nodes/101; mkdir disk; mount -t tmpfs pool-disk disk; touch disk/rows";
+    with_node(state.as_ref(), "pooled", || project.run(mount))?;
+    with_node(state.as_ref(), "plain", || project.run("touch $S/nodes/101/rows"))?;
+    project.run("cd $S/nodes; rm plain-files/rows; cd pooled-disks; test -e disk/rows; umount disk; rmdir disk")
+}
+
 fn check(user: User) -> anyhow::Result<()> {
     let seed: u8 = std::env::var("TRIREME_SEED").map_or(Ok(0), |seed| seed.parse())?;
     let (option, directory) = LOCATIONS[(usize::from(seed) + user as usize) % LOCATIONS.len()];
@@ -185,7 +193,8 @@ fn check(user: User) -> anyhow::Result<()> {
     let mut steps = STEPS;
     steps.shuffle(&mut StdRng::seed_from_u64(seed.into()));
     for step in steps.into_iter().chain([RUN_POD]) {
-        project.run(step).with_context(|| format!("seed {seed}"))?;
+        let result = if step == POOL_NODES { delete_pool_nodes(&project) } else { project.run(step) };
+        result.with_context(|| format!("seed {seed}"))?;
         assert_eq!(project.run_as_root(INSPECT).context(step)?, planted, "seed {seed}, after {step}");
     }
 

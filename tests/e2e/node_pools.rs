@@ -1,6 +1,6 @@
 //! NodePools, with real nodes.
 
-use std::{collections::BTreeSet, ffi::OsString, fs, process::Command};
+use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, process::Command};
 
 use anyhow::{Context as _, ensure};
 use nix::{
@@ -53,17 +53,16 @@ fn key_files(cluster: &Cluster) -> anyhow::Result<BTreeSet<OsString>> {
     fs::read_dir(cluster.state().join("pki"))?.map(|file| Ok(file?.file_name())).collect()
 }
 
-/// Makes the requests of the cloud-controller, which is paused so that it does not delete the node as an orphan.
-fn create_and_delete_node(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
-    cluster.signal("cloud-controller", Signal::SIGSTOP)?;
-    let agent = Agent::of(&StateDir::open(&cluster.state())?.processes())?;
-    tokio::runtime::Runtime::new()?.block_on(async {
+/// Makes the agent create a node of a pool, and delete it again after `work`.
+pub(crate) fn with_node<T>(state: &Path, name: &str, work: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<()> {
+    let agent = Agent::of(&StateDir::existing(state).unwrap().processes())?;
+    trireme_machine::runtime()?.block_on(async {
         let create = CreateNodeRequest { name: name.to_owned(), ..CreateNodeRequest::default() };
         agent.client().create_node(in_trace(create)?).await?;
+        work()?;
         agent.client().delete_node(in_trace(DeleteNodeRequest { name: name.to_owned() })?).await?;
-        anyhow::Ok(())
-    })?;
-    cluster.signal("cloud-controller", Signal::SIGCONT)
+        Ok(())
+    })
 }
 
 /// A request that belongs to the trace [`TRACE`].
@@ -127,7 +126,10 @@ fn an_apply_that_does_not_fit_is_one_trace_and_the_pool_shrinks_afterwards() -> 
     cluster.kubectl("delete nodepool batch --cascade=orphan --timeout=120s")?.ok()?;
     wait_for_nodes(&cluster, 0, "")?;
     // The names of two CAs' files end in this node's name.
-    create_and_delete_node(&cluster, "ca")?;
+    // The cloud-controller is paused, so that it does not delete the node as an orphan.
+    cluster.signal("cloud-controller", Signal::SIGSTOP)?;
+    with_node(&cluster.state(), "ca", || Ok(()))?;
+    cluster.signal("cloud-controller", Signal::SIGCONT)?;
     poll::until("a forwarded request in its caller's trace", LONG_TIMEOUT, || {
         ensure!(collector.spans().iter().any(|span| span.trace == TRACE && span.name.ends_with("/DeleteNode")));
         Ok(())

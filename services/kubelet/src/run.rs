@@ -119,7 +119,7 @@ pub(crate) async fn run(context: Context, mut config: Config) -> Result<()> {
     context.tasks.spawn_until_shutdown("device health", OnPanic::Shutdown, polling);
     let node_logins = NodeLogins::new(&config.root_dir, config.docker_config.clone());
     let host = Arc::new(Host {
-        puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records).with_node_logins(node_logins),
+        puller: Puller::new(cri.clone(), objects, events, config.parallel_pulls, records, node_logins),
         reporter: Reporter::start(api.pods.clone()),
         resolver: Resolver {
             cluster_dns: config.cluster_dns.clone(),

@@ -43,27 +43,16 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 impl Puller {
     /// At most `parallelism` pulls run in parallel. `records` decide which Pods may use an image that is already
-    /// present.
+    /// present, and `node_logins` apply to every Pod.
     pub(crate) fn new(
         cri: Cri,
         objects: Arc<dyn Objects>,
         events: Arc<dyn Events>,
         parallelism: usize,
         records: Arc<Records>,
+        node_logins: NodeLogins,
     ) -> Self {
-        Self {
-            cri,
-            objects,
-            events,
-            queue: Arc::new(Queue::new(parallelism)),
-            node_logins: NodeLogins::default(),
-            records,
-        }
-    }
-
-    /// Also uses these logins, for every Pod.
-    pub(crate) fn with_node_logins(self, node_logins: NodeLogins) -> Self {
-        Self { node_logins, ..self }
+        Self { cri, objects, events, queue: Arc::new(Queue::new(parallelism)), node_logins, records }
     }
 
     /// Ensures that a container's image is present, according to its pull policy.
