@@ -30,6 +30,9 @@ impl FromStr for Setting {
         if service.is_empty() || flag.is_empty() {
             return Err(usage());
         }
+        if flag.trim_start_matches('-') == "claim-duration" {
+            return Err("the flag claim-duration is now named lease-duration".to_owned());
+        }
         Ok(Self { service: service.to_owned(), flag: flag.trim_start_matches('-').to_owned(), value: value.to_owned() })
     }
 }
@@ -92,6 +95,7 @@ mod tests {
     fn a_stored_flag_that_was_renamed_gets_its_new_name() {
         let stored: Setting = serde_json::from_str(r#""scheduler.claim-duration=30s""#).unwrap();
         assert_eq!(String::from(stored), "scheduler.lease-duration=30s");
+        assert!("scheduler.claim-duration=30s".parse::<Setting>().unwrap_err().contains("lease-duration"));
     }
 
     #[test]

@@ -93,6 +93,7 @@ pub(super) fn parse_changes(spec: &Spec, set: &BTreeMap<String, String>, unset: 
     }
     for (name, text) in set {
         ensure!(name != "set", "name the flag too, as in set.kubelet.max-pods=50");
+        ensure!(!name.ends_with(".claim-duration"), "{name}: the flag is now named lease-duration");
         let string = Value::from(text.as_str());
         let parsed = match serde_json::from_str(text) {
             _ if name.starts_with(FLAG_PREFIX) => string,
